@@ -387,16 +387,50 @@ def test_a_lost_whole_gpu_does_not_excuse_its_limit(node):
 
 
 @needs_root
+def test_with_single_a_lost_whole_gpu_does_not_excuse_a_limit_for_the_devices_of_the_others(node):
+    mig_layouts.up(node, gpus=2)
+    node.sim("driver upgrade", "--version", "615.20.01")
+    plugin = node.start_plugin("--mig-strategy=single", config=quick() | config())
+    node.wait_for(allocatable=8)
+    node.sim("gpu --gpu 1 --state lost")
+    eventually(lambda: plugin.conditions(reason="GpuLost"), "the GPU is lost")
+    node.write_config(with_layout("all-1g.10gb"))
+    node.wait_for(allocatable=28)
+    node.write_config(with_layout("all-1g.10gb", memoryLimit="1Gi"))
+    eventually(lambda: plugin.conditions("MIG devices", reason="ConfigInvalid"), "it is refused")
+    node.wait_for(allocatable=28)
+
+
+def label_layout(node, name):
+    agent = node.dir / "agent"
+    agent.mkdir(exist_ok=True)
+    (agent / "new").write_text(json.dumps({"version": 1, "labels": {"nvidia.com/mig.config": name} if name else {}}))
+    (agent / "new").rename(agent / "mig.json")
+
+
+def start_with_label(node, name, settings):
+    mig_layouts.up(node)
+    label_layout(node, name)
+    return node.start_plugin("--mig-strategy=single", "--mig-from-label", f"--agent-dir={node.dir / 'agent'}",
+                             config=settings)
+
+
+@needs_root
+def test_a_refused_label_does_not_excuse_a_limit(node):
+    plugin = start_with_label(node, "all-1g.10gb", quick() | config(memoryLimit="10Gi"))
+    mig_layouts.until_state(plugin, "all-1g.10gb")
+    label_layout(node, "all-7g.80gb")
+    mig_layouts.until_state(plugin, "all-7g.80gb", "failed")
+    node.write_config(quick() | config(memoryLimit="5Gi"))
+    eventually(lambda: plugin.conditions("MIG devices", reason="ConfigInvalid"), "it is refused")
+    node.wait_for(allocatable=28)
+
+
+@needs_root
 @pytest.mark.parametrize(("label", "default", "shares"), [
     (None, "all-1g.10gb", 28), (None, "all-disabled", None), ("all-7g.80gb", "all-1g.10gb", None)])
 def test_with_labels_a_limit_is_judged_by_the_layout_that_the_node_would_get(node, label, default, shares):
-    mig_layouts.up(node)
-    agent = node.dir / "agent"
-    agent.mkdir()
-    (agent / "mig.json").write_text(
-        json.dumps({"version": 1, "labels": {"nvidia.com/mig.config": label} if label else {}}))
-    plugin = node.start_plugin("--mig-strategy=single", "--mig-from-label", f"--agent-dir={agent}",
-                               config=with_layout("all-7g.80gb", memoryLimit="80Gi"))
+    plugin = start_with_label(node, label, with_layout("all-7g.80gb", memoryLimit="80Gi"))
     mig_layouts.until_state(plugin, "all-7g.80gb")
     node.write_config(with_layout(default, memoryLimit="10Gi"))
     if shares is None:

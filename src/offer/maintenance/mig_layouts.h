@@ -17,6 +17,10 @@
 
 namespace ndp::maintenance {
 
+// An error if the plan creates only devices whose shares would be withheld for their memoryLimit.
+Status CheckMemoryLimits(const MigPlan& plan, const config::Settings& settings,
+                         const inventory::MachineState& machine);
+
 class MigLayouts {
  public:
   explicit MigLayouts(MigRecord record)
