@@ -74,6 +74,7 @@ constexpr std::string_view kNvidiaSmi = R"sh(#!/bin/sh
 [ "$1" = -i ] || [ "$1" = -r ] || {{ echo "nvidia-smi {} (simulated by ndp-sim)"; exit; }}
 root=$(readlink -f "$0")
 until [ -z "$root" ] || [ -d "$root/.ndp-sim" ]; do root=${{root%/*}}; done
+unset LD_LIBRARY_PATH  # it may lead to an older libstdc++ than that of the compiler
 exec "$root/.ndp-sim/ndp-sim" nvidia-smi "$root/.." "$@"
 )sh";
 

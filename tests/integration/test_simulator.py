@@ -78,6 +78,15 @@ def test_what_mig_parted_reads_and_runs(node):
     assert subprocess.run(reset, check=False).returncode == 0
 
 
+def test_nvidia_smi_does_not_load_the_libraries_that_the_plugin_selects_for_the_real_one(node):
+    node.up("a30")
+    node.sim("set --gpu 0 --persistence 0")
+    for name in "libm.so.6", "libstdc++.so.6":
+        (node.dir / name).write_text("not usable")
+    subprocess.run([node.root / "usr/bin/nvidia-smi", "-r", "-i", node.gpus()[0]["pci"]], check=True,
+                   env={"PATH": "/usr/bin:/bin", "LD_LIBRARY_PATH": node.dir})
+
+
 def test_a_profile_brings_the_mig_table_of_the_docs(node):
     docs = (pathlib.Path(__file__).parents[2] / "docs/dev/testing.md").read_text()
     table = yaml.safe_load(docs.split("```yaml\nmig:")[1].split("```")[0])
