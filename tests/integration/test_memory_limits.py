@@ -249,7 +249,12 @@ def test_a_file_is_validated_with_the_api_that_it_selects(node):
     assert "get no memory limit" in node.ndp("config", "validate", str(file), ok=False)
 
 
-def test_a_file_may_add_a_limit_together_with_a_layout_that_removes_the_mig_devices(node):
+def until_layout_must_come_first(plugin):
+    eventually(lambda: "apply the MIG layout first" in str(plugin.conditions(reason="ConfigInvalid")), "it is refused")
+
+
+def test_a_limit_for_whole_gpus_follows_the_layout_that_removes_the_mig_devices(node):
+    """A monitor can block the layout for good, and the MIG devices would then have the limit."""
     up(node, "a30")
     for gpu in range(len(node.gpus())):
         node.partition(gpu, "4g.24gb")
@@ -258,9 +263,49 @@ def test_a_file_may_add_a_limit_together_with_a_layout_that_removes_the_mig_devi
     node.wait_for(allocatable=count)
     node.write_config(quick() | config(memoryLimit="1Gi"))
     eventually(lambda: plugin.conditions("MIG devices", reason="ConfigInvalid"), "it is refused")
-    node.write_config(quick() | config(memoryLimit="1Gi") | {"mig": {"layout": "all-disabled"}})
-    eventually(lambda: plugin.status()["gpus"][0]["mig"] == "disabled" and not plugin.conditions(), "it applies")
-    assert limits(node, f"{node.uuid(0)}::0") == {node.uuid(0): 1024}
+    assert "apply the MIG layout first" not in str(plugin.conditions())
+    node.write_config(with_layout("all-disabled", memoryLimit="1Gi"))
+    until_layout_must_come_first(plugin)
+    node.wait_for(allocatable=count)
+    node.write_config(with_layout("all-disabled"))
+    mig_layouts.until_state(plugin, "all-disabled")
+    node.write_config(with_layout("all-disabled", memoryLimit="1Gi"))
+    eventually(lambda: limits(node, f"{node.uuid(0)}::0") == {node.uuid(0): 1024}, "the limit applies")
+
+
+@pytest.mark.parametrize("api", APIS)
+def test_a_new_pod_stands_by_if_only_its_layout_would_give_the_shares_their_limit(node, api):
+    up_for_layouts(node, gpus=1)
+    node.partition(0, "7g.80gb")
+    old = Instance(node, api, "--mig-strategy=single", config=shares()).serve(4)
+    file = node.dir / "next.yaml"
+    file.write_text(json.dumps({"version": "v1", "mig": {"layout": "all-disabled"}} | shares(memoryLimit="1Gi")))
+    new = Instance(node, api, "--mig-strategy=single", f"--config-file={file}")
+    until_layout_must_come_first(new.plugin)
+    assert not is_ready(new) and old.offered() == 4
+
+
+def up_for_layouts(node, gpus):
+    node.up("dgx-h100", "--gpus", str(gpus))
+    files = NEW | TOOLKIT | {"usr/bin/nvidia-ctk": f"{HOOKS} {HOOK}"}
+    dataclasses.replace(KINDS["k3s with the toolkit"], files=files).install(node.root)
+    node.sim("driver upgrade", "--version", "615.20.01")
+    node.sim("function --function nvmlEventSetWait_v2 --error timeout")
+
+
+@needs_root
+@pytest.mark.parametrize("api", APIS)
+def test_with_single_a_gpu_that_a_pod_keeps_whole_does_not_excuse_a_limit(node, api):
+    up_for_layouts(node, gpus=2)
+    ndp = Instance(node, api, "--mig-strategy=single", config=shares()).serve(8)
+    ndp.admit("runs", "gpu-1-share-0")
+    layout = {"mig": {"layout": "all-1g.10gb"}}
+    node.write_config(shares() | layout)
+    eventually(lambda: ndp.offered() == 28, "the free GPU has the layout")
+    node.write_config(shares(memoryLimit="1Gi") | layout)
+    eventually(lambda: ndp.plugin.conditions("MIG devices", reason="ConfigInvalid"), "it is refused")
+    ndp.end("runs")
+    eventually(lambda: ndp.offered() == 56, "both GPUs have the layout")
 
 
 def with_layout(layout, **entry):
@@ -292,15 +337,17 @@ def test_a_layout_is_refused_if_its_devices_would_get_no_limit(node, hides_profi
     eventually(lambda: plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "the file is refused")
     until_offers(8 * gpus)
     node.write_config(with_layout("all-1g.6gb", memoryLimit="6Gi"))
+    until_layout_must_come_first(plugin)
+    node.write_config(with_layout("all-1g.6gb", memoryLimit="12Gi"))
     until_offers(16 * gpus)
 
 
 @needs_root  # to create the nodes of MIG devices
 @pytest.mark.parametrize("strategy", ["single", "mixed"])
 def test_the_devices_of_a_lost_gpu_do_not_keep_a_layout_and_its_limit_from_the_others(node, strategy):
-    def settings(profile, limit):
+    def settings(profile, limit, **more):
         name = GPU if strategy == "single" else f"nvidia.com/mig-{profile}"
-        return with_layout(f"all-{profile}", name=name, memoryLimit=limit)
+        return with_layout(f"all-{profile}", name=name, memoryLimit=limit, **more)
 
     up(node, "a30")
     node.sim("function --function nvmlEventSetWait_v2 --error timeout")
@@ -310,9 +357,12 @@ def test_the_devices_of_a_lost_gpu_do_not_keep_a_layout_and_its_limit_from_the_o
     eventually(lambda: plugin.conditions(reason="GpuLost"), "the GPU is lost")
     node.write_config(settings("1g.6gb", "1Gi"))
     eventually(lambda: plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "the file is refused")
-    node.write_config(settings("1g.6gb", "6Gi"))
-    eventually(lambda: not plugin.conditions(reason="ConfigInvalid"), "the hardware enforces this limit")
+    node.write_config(settings("1g.6gb", "12Gi"))
     eventually(lambda: mig_layouts.profiles(node)[0] == ["1g.6gb"] * 4, "the layout applies")
+    resource, devices = GPU if strategy == "single" else "nvidia.com/mig-1g.6gb", 4 * (len(node.gpus()) - 1)
+    node.wait_for(resource, allocatable=4 * devices)
+    node.write_config(settings("1g.6gb", "6Gi", replicas=2))  # the hardware enforces this limit
+    node.wait_for(resource, allocatable=2 * devices)
 
 
 @needs_root
@@ -401,6 +451,18 @@ def test_with_single_a_lost_whole_gpu_does_not_excuse_a_limit_for_the_devices_of
     node.wait_for(allocatable=28)
 
 
+def test_a_layout_that_waits_does_not_make_a_node_without_shares_ready(node):
+    mig_layouts.up(node, gpus=2)
+    node.partition(0, "7g.80gb")
+    plugin = node.start_plugin("--mig-strategy=mixed", config=quick() | config(memoryLimit="1Gi"))
+    node.wait_for("nvidia.com/mig-7g.80gb", allocatable=1)
+    node.allocate(1, "nvidia.com/mig-7g.80gb", pod="runs")
+    node.write_config(quick() | config(memoryLimit="1Gi") | only_on_gpu_0(node, "1g.10gb: 7"))
+    eventually(lambda: plugin.conditions(reason="MigChangePending"), "the layout waits for the pod")
+    status, why = plugin.get("/readyz")
+    assert status == 503 and "would get no memory limit" in why
+
+
 def label_layout(node, name):
     agent = node.dir / "agent"
     agent.mkdir(exist_ok=True)
@@ -408,8 +470,8 @@ def label_layout(node, name):
     (agent / "new").rename(agent / "mig.json")
 
 
-def start_with_label(node, name, settings):
-    mig_layouts.up(node)
+def start_with_label(node, name, settings, gpus=1):
+    mig_layouts.up(node, gpus=gpus)
     label_layout(node, name)
     return node.start_plugin("--mig-strategy=single", "--mig-from-label", f"--agent-dir={node.dir / 'agent'}",
                              config=settings)
@@ -427,15 +489,31 @@ def test_a_refused_label_does_not_excuse_a_limit(node):
 
 
 @needs_root
-@pytest.mark.parametrize(("label", "default", "shares"), [
-    (None, "all-1g.10gb", 28), (None, "all-disabled", None), ("all-7g.80gb", "all-1g.10gb", None)])
-def test_with_labels_a_limit_is_judged_by_the_layout_that_the_node_would_get(node, label, default, shares):
-    plugin = start_with_label(node, label, with_layout("all-7g.80gb", memoryLimit="80Gi"))
-    mig_layouts.until_state(plugin, "all-7g.80gb")
-    node.write_config(with_layout(default, memoryLimit="10Gi"))
-    if shares is None:
-        eventually(lambda: plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "it is refused")
-    node.wait_for(allocatable=shares or 4)
+def test_a_label_that_only_one_gpu_has_followed_does_not_excuse_a_limit(node):
+    plugin = start_with_label(node, "all-1g.10gb", quick() | config(), gpus=2)
+    node.wait_for(allocatable=56)
+    node.allocate(1, pod="runs")
+    label_layout(node, "all-7g.80gb")
+    eventually(lambda: ["7g.80gb"] in mig_layouts.profiles(node), "the free GPU has the layout")
+    node.wait_for(allocatable=4)
+    node.write_config(quick() | config(memoryLimit="10Gi"))
+    eventually(lambda: plugin.conditions("MIG devices", reason="ConfigInvalid"), "it is refused")
+    node.do("release", pod="runs")
+    node.wait_for(allocatable=8)
+
+
+@needs_root
+@pytest.mark.parametrize(("label", "default", "limit", "outcome"), [
+    (None, "all-7g.80gb", "80Gi", (None, 2)), (None, "all-7g.80gb", "20Gi", ("MigLayoutRefused", 14)),
+    (None, "all-disabled", "20Gi", ("ConfigInvalid", 28)), ("all-1g.10gb", "all-disabled", "20Gi", (None, 14))])
+def test_with_labels_a_limit_is_judged_by_the_layout_that_the_node_would_get(node, label, default, limit, outcome):
+    refusal, shares = outcome
+    plugin = start_with_label(node, label, with_layout("all-1g.10gb"))
+    mig_layouts.until_state(plugin, "all-1g.10gb")
+    node.write_config(with_layout(default, memoryLimit=limit, replicas=2))
+    if refusal:
+        eventually(lambda: plugin.conditions("would get no memory limit", reason=refusal), "it is refused")
+    node.wait_for(allocatable=shares)
 
 
 def test_a_file_is_refused_if_the_whole_gpus_of_its_layout_would_get_no_limit(node):
