@@ -451,6 +451,31 @@ def test_with_single_a_lost_whole_gpu_does_not_excuse_a_limit_for_the_devices_of
     node.wait_for(allocatable=28)
 
 
+@needs_root
+def test_devices_that_the_layout_will_replace_do_not_excuse_a_limit_for_the_new_ones(node):
+    mig_layouts.up(node)
+    node.partition(0, "7g.80gb")
+    node.sim("function --function nvmlComputeInstanceDestroy --error in-use")
+    plugin = node.start_plugin("--mig-strategy=single", config=with_layout("all-1g.10gb", memoryLimit="10Gi"))
+    mig_layouts.until_state(plugin, "all-1g.10gb", "failed")
+    node.write_config(with_layout("all-1g.10gb", memoryLimit="1Gi"))
+    eventually(lambda: plugin.conditions("MIG devices", reason="ConfigInvalid"), "it is refused")
+
+
+@needs_root
+def test_a_node_that_has_missed_the_edit_of_the_layout_keeps_its_shares_and_says_so(node):
+    mig_layouts.up(node)
+    plugin = node.start_plugin("--mig-strategy=single", config=with_layout("all-7g.80gb", memoryLimit="80Gi"))
+    node.wait_for(allocatable=4)
+    mig_layouts.until_state(plugin, "all-7g.80gb")
+    plugin.stop()
+    node.sim("boot")
+    node.sim("function --function nvmlEventSetWait_v2 --error timeout")
+    plugin = node.start_plugin("--mig-strategy=single", config=with_layout("all-1g.10gb", memoryLimit="10Gi"))
+    until_layout_must_come_first(plugin)
+    node.wait_for(allocatable=4)
+
+
 def test_a_layout_that_waits_does_not_make_a_node_without_shares_ready(node):
     mig_layouts.up(node, gpus=2)
     node.partition(0, "7g.80gb")

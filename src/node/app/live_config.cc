@@ -171,8 +171,10 @@ void LiveConfig::TryHeldAgain() {
   const auto next = Load(deps_.inputs);
   if (!next.ok()) return;  // the watch reports that
   const Verdict verdict = VerdictOn(*next);
-  const bool is_news = verdict.lack ? !file_.lack || !file_.lack->IsAbout(*verdict.lack)
-                                    : verdict.kind == Verdict::Kind::kWorks;
+  const bool is_news = verdict.lack
+                           ? !file_.lack || !file_.lack->IsAbout(*verdict.lack) ||
+                                 file_.lack->ends_with_layout != verdict.lack->ends_with_layout
+                           : verdict.kind == Verdict::Kind::kWorks;
   if (is_news) Reload("the node has changed");
 }
 

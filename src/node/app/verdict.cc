@@ -31,6 +31,7 @@ bool Shares(const Findings& present, const Lack& lack) {
   if (lack.subject == kComputeModeSubject && present.uses_mps) return true;
   return std::ranges::any_of(present.lacks, [&](const Lack& known) {
     return IsSame(known, lack) && (known.blocks || !lack.blocks) &&
+           (!known.ends_with_layout || lack.ends_with_layout) &&
            !(known.comes_with_driver && present.driver_is_away);
   });
 }

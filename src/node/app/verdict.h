@@ -24,6 +24,7 @@ struct Lack {
   bool comes_with_driver = false;  // an outage of the driver causes it too
   bool is_of_any_plugin = false;   // a plugin that is not ndp is taken to have it too
   bool is_of_cdi_files = false;    // only writing them again shows whether it has ended
+  bool ends_with_layout = false;   // the wanted MIG layout removes it
   std::string text, next_step;
 
   bool blocks_node() const { return blocks && gpu.empty(); }

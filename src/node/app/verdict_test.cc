@@ -24,6 +24,9 @@ Lack Driver(const char* place = "/") {
 Lack Exclusive(const char* gpu = "GPU-0") {
   return {.subject = std::string(kComputeModeSubject), .gpu = gpu, .is_of_any_plugin = true};
 }
+Lack Limit(bool ends_with_layout) {
+  return {.subject = "limit", .ends_with_layout = ends_with_layout};
+}
 Lack Worded(Lack lack, const char* text) {
   lack.text = text;
   return lack;
@@ -57,6 +60,10 @@ TEST(VerdictTest, JudgesEachChange) {
       {"a cure with a warning", {Has({Class()}), Has({Hook()})}, kWorks},
       {"a warning without a cure", {Has({Class(), Hook()}), Has({Hook()})}, kLacks},
       {"a hidden node", {Hides(Hook()), Has()}, kWorks},
+
+      {"a lack that would outlast the layout", {Has({Limit(false)}), Has({Limit(true)})}, kLacks},
+      {"the same until the layout applies", {Has({Limit(true)}), Has({Limit(true)})}, kWorks},
+      {"a layout that cures", {Has({Limit(true)}), Has({Limit(false)})}, kWorks},
 
       {"sharing an exclusive GPU", {Has({Exclusive()}), Has()}, kLacks},
       {"sharing one more", {Has({Exclusive(), Exclusive("GPU-1")}), Has({Exclusive()})}, kLacks},
