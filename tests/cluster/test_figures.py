@@ -2,17 +2,31 @@
 
 import json
 import os
+import re
 import subprocess
 import urllib.request
 
 import pytest
 
 from support.cluster.cluster import OURS, PODS
+from support.containers.node import Pod, main_container
+from support.shipped.prometheus import check_queries, panels
 from support.sim.node import BIN, GPU, LIMIT_S, eventually
 from support.sim.use import MIB, time_sliced
 
 CLAIMS = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims"
 CONFIG = {"version": "v1", "devices": {"include": [{"index": 0}]}, "health": {"polling": {"interval": "1s"}}}
+
+
+def metrics_at(address):
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with direct.open(f"http://{address}/metrics", timeout=LIMIT_S) as answer:
+        return answer.read().decode()
+
+
+def plugin_metrics(cluster):
+    (plugin,) = cluster.plugin_pods(OURS)
+    return metrics_at(f"{plugin['status']['podIP']}:9440")
 
 
 @pytest.mark.parametrize("api", ["device-plugin", "dra"])
@@ -23,11 +37,8 @@ def test_two_pods_on_one_gpu(cluster, api):
         return {pod["name"]: pod["use"] for pod in json.loads(done.stdout)["pods"]}
 
     def memory():
-        (plugin,) = cluster.plugin_pods(OURS)
-        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with direct.open(f"http://{plugin['status']['podIP']}:9440/metrics", timeout=LIMIT_S) as answer:
-            return {line.split('"')[-2]: float(line.split()[-1]) / MIB for line in answer.read().decode().splitlines()
-                    if line.startswith("ndp_pod_gpu_memory_used_bytes")}
+        return {line.split('"')[-2]: float(line.split()[-1]) / MIB for line in plugin_metrics(cluster).splitlines()
+                if line.startswith("ndp_pod_gpu_memory_used_bytes")}
 
     pids, expected = [], {}
     try:
@@ -53,3 +64,46 @@ def test_two_pods_on_one_gpu(cluster, api):
         eventually(lambda: not cluster.names(PODS) and not cluster.names(CLAIMS), "pods and claims are gone", 180)
         cluster.clean()
         cluster.reset_node()
+
+
+@pytest.fixture(params=["1.37", "1.34"])
+def with_log_metrics(cluster, request):
+    cluster.kubelet_args = ("--local-storage-capacity-isolation=true",)  # its default
+    cluster.reset_node(request.param)
+    yield
+    cluster.kubelet_args = ()
+    cluster.clean()
+    cluster.reset_node()
+
+
+@pytest.mark.usefixtures("with_log_metrics")
+def test_the_dashboard_names_two_static_pods(cluster, tmp_path):
+    """The metrics of ndp and the kubelet are real. Those of kube-state-metrics are made from the mirror pods."""
+
+    def samples(name, metrics):
+        return {f'{name}{{node="node",{labels}}}': "1" for labels in re.findall(rf"(?m)^{name}{{(.*)}} ", metrics)}
+
+    def scrape():
+        gpus = samples("ndp_gpu_pods", plugin_metrics(cluster))
+        logs = samples("kubelet_container_log_filesystem_used_bytes",
+                       metrics_at(f"127.0.0.1:{cluster.kubelet_ports['readOnlyPort']}"))
+        mirrors = {f'kube_pod_info{{node="node",uid="{each["uid"]}",namespace="default",pod="{each["name"]}",'
+                   f'created_by_kind="{each["ownerReferences"][0]["kind"]}"}}': "1"
+                   for each in [pod["metadata"] for pod in cluster.list(PODS)]}
+        has_logs = all(any(f'pod="{pod.full_name}"' in series for series in logs) for pod in pods)
+        return len(gpus) == len(mirrors) == 2 and has_logs and gpus | logs | mirrors
+
+    cluster.deploy("install")
+    cluster.rolled_out()
+    spec = {"hostNetwork": True, "terminationGracePeriodSeconds": 1, "containers": [main_container({GPU: 1})]}
+    pods = [Pod(cluster, name, spec) for name in ("train", "serve")]
+    try:
+        series = eventually(scrape, "all three sources have both pods", 180, pause=0.5)
+    finally:
+        for pod in pods:
+            pod.remove()
+    rows = panels()["Use by pod"]["targets"][0]["expr"].replace("$node", ".*")
+    check_queries(tmp_path, series, "0m", {
+        f"count({rows}) == bool 2": "{}",
+        **{f'count(({rows}) and on (used_by) label_replace(vector(1), "used_by", "default/{pod.full_name}", "", ""))':
+           "{}" for pod in pods}})
