@@ -108,7 +108,9 @@ func TestNVIDIAsSpecOfWSL(t *testing.T) {
 		// NVIDIA's generator asks libdxcore for the driver store. Build a stand-in, and the store
 		// that it names.
 		library := filepath.Join(root, "usr/lib/wsl/lib/libdxcore.so")
-		build := exec.Command("c++", "-shared", "-fPIC", "-o", library, "../../testing/fake_dxcore.cc")
+		// The machine lacks the libraries of a compiler that is installed outside /usr.
+		build := exec.Command("c++", "-shared", "-fPIC", "-static-libstdc++", "-static-libgcc",
+			"-o", library, "../../testing/fake_dxcore.cc")
 		if output, err := build.CombinedOutput(); err != nil {
 			t.Fatalf("build libdxcore: %v: %s", err, output)
 		}
