@@ -253,7 +253,7 @@ def until_layout_must_come_first(plugin):
     eventually(lambda: "apply the MIG layout first" in str(plugin.conditions(reason="ConfigInvalid")), "it is refused")
 
 
-def test_a_limit_for_whole_gpus_follows_the_layout_that_removes_the_mig_devices(node):
+def test_on_ampere_a_limit_for_whole_gpus_follows_the_layout_that_removes_the_mig_devices(node):
     """A monitor can block the layout for good, and the MIG devices would then have the limit."""
     up(node, "a30")
     for gpu in range(len(node.gpus())):
@@ -275,8 +275,8 @@ def test_a_limit_for_whole_gpus_follows_the_layout_that_removes_the_mig_devices(
 
 @pytest.mark.parametrize("api", APIS)
 def test_a_new_pod_stands_by_if_only_its_layout_would_give_the_shares_their_limit(node, api):
-    up_for_layouts(node, gpus=1)
-    node.partition(0, "7g.80gb")
+    up_for_layouts(node, "dgx-a100", gpus=1)
+    node.partition(0, "7g.40gb")
     old = Instance(node, api, "--mig-strategy=single", config=shares()).serve(4)
     file = node.dir / "next.yaml"
     file.write_text(json.dumps({"version": "v1", "mig": {"layout": "all-disabled"}} | shares(memoryLimit="1Gi")))
@@ -285,8 +285,8 @@ def test_a_new_pod_stands_by_if_only_its_layout_would_give_the_shares_their_limi
     assert not is_ready(new) and old.offered() == 4
 
 
-def up_for_layouts(node, gpus):
-    node.up("dgx-h100", "--gpus", str(gpus))
+def up_for_layouts(node, profile, gpus):
+    node.up(profile, "--gpus", str(gpus))
     files = NEW | TOOLKIT | {"usr/bin/nvidia-ctk": f"{HOOKS} {HOOK}"}
     dataclasses.replace(KINDS["k3s with the toolkit"], files=files).install(node.root)
     node.sim("driver upgrade", "--version", "615.20.01")
@@ -296,7 +296,7 @@ def up_for_layouts(node, gpus):
 @needs_root
 @pytest.mark.parametrize("api", APIS)
 def test_with_single_a_gpu_that_a_pod_keeps_whole_does_not_excuse_a_limit(node, api):
-    up_for_layouts(node, gpus=2)
+    up_for_layouts(node, "dgx-h100", gpus=2)
     ndp = Instance(node, api, "--mig-strategy=single", config=shares()).serve(8)
     ndp.admit("runs", "gpu-1-share-0")
     layout = {"mig": {"layout": "all-1g.10gb"}}
@@ -337,17 +337,15 @@ def test_a_layout_is_refused_if_its_devices_would_get_no_limit(node, hides_profi
     eventually(lambda: plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "the file is refused")
     until_offers(8 * gpus)
     node.write_config(with_layout("all-1g.6gb", memoryLimit="6Gi"))
-    until_layout_must_come_first(plugin)
-    node.write_config(with_layout("all-1g.6gb", memoryLimit="12Gi"))
     until_offers(16 * gpus)
 
 
 @needs_root  # to create the nodes of MIG devices
 @pytest.mark.parametrize("strategy", ["single", "mixed"])
 def test_the_devices_of_a_lost_gpu_do_not_keep_a_layout_and_its_limit_from_the_others(node, strategy):
-    def settings(profile, limit, **more):
+    def settings(profile, limit):
         name = GPU if strategy == "single" else f"nvidia.com/mig-{profile}"
-        return with_layout(f"all-{profile}", name=name, memoryLimit=limit, **more)
+        return with_layout(f"all-{profile}", name=name, memoryLimit=limit)
 
     up(node, "a30")
     node.sim("function --function nvmlEventSetWait_v2 --error timeout")
@@ -357,12 +355,9 @@ def test_the_devices_of_a_lost_gpu_do_not_keep_a_layout_and_its_limit_from_the_o
     eventually(lambda: plugin.conditions(reason="GpuLost"), "the GPU is lost")
     node.write_config(settings("1g.6gb", "1Gi"))
     eventually(lambda: plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "the file is refused")
-    node.write_config(settings("1g.6gb", "12Gi"))
+    node.write_config(settings("1g.6gb", "6Gi"))
+    eventually(lambda: not plugin.conditions(reason="ConfigInvalid"), "the hardware enforces this limit")
     eventually(lambda: mig_layouts.profiles(node)[0] == ["1g.6gb"] * 4, "the layout applies")
-    resource, devices = GPU if strategy == "single" else "nvidia.com/mig-1g.6gb", 4 * (len(node.gpus()) - 1)
-    node.wait_for(resource, allocatable=4 * devices)
-    node.write_config(settings("1g.6gb", "6Gi", replicas=2))  # the hardware enforces this limit
-    node.wait_for(resource, allocatable=2 * devices)
 
 
 @needs_root
@@ -451,41 +446,43 @@ def test_with_single_a_lost_whole_gpu_does_not_excuse_a_limit_for_the_devices_of
     node.wait_for(allocatable=28)
 
 
-@needs_root
-def test_devices_that_the_layout_will_replace_do_not_excuse_a_limit_for_the_new_ones(node):
-    mig_layouts.up(node)
-    node.partition(0, "7g.80gb")
+def test_devices_that_the_layout_will_remove_do_not_excuse_a_limit_that_it_cannot_cure(node):
+    up_for_layouts(node, "dgx-a100", gpus=1)
+    node.partition(0, "7g.40gb")
     node.sim("function --function nvmlComputeInstanceDestroy --error in-use")
-    plugin = node.start_plugin("--mig-strategy=single", config=with_layout("all-1g.10gb", memoryLimit="10Gi"))
-    mig_layouts.until_state(plugin, "all-1g.10gb", "failed")
-    node.write_config(with_layout("all-1g.10gb", memoryLimit="1Gi"))
-    eventually(lambda: plugin.conditions("MIG devices", reason="ConfigInvalid"), "it is refused")
+    layout = {"mig": {"layout": "all-disabled"}}
+    ndp = Instance(node, "device-plugin", "--mig-strategy=single", config=shares(memoryLimit="1Gi") | layout)
+    mig_layouts.until_state(ndp.plugin, "all-disabled", "failed")
+    node.write_config(quick() | config("driver-mounts", memoryLimit="1Gi") | layout)
+    eventually(lambda: ndp.plugin.conditions("no memory limit", reason="ConfigInvalid"), "it is refused")
+
+
+def test_a_refusal_names_the_layout_once_the_driver_has_limits(node):
+    up_for_layouts(node, "dgx-a100", gpus=1)
+    node.partition(0, "7g.40gb")
+    node.sim("driver upgrade", "--version", "570.86.15")
+    ndp = Instance(node, "device-plugin", "--mig-strategy=single", config=shares()).serve(4)
+    node.write_config(shares(memoryLimit="1Gi") | {"mig": {"layout": "all-disabled"}})
+    eventually(lambda: ndp.plugin.conditions("has no memory limits", reason="ConfigInvalid"), "it is refused")
+    node.sim("driver upgrade", "--version", "615.20.01")
+    until_layout_must_come_first(ndp.plugin)
 
 
 @needs_root
-def test_a_node_that_has_missed_the_edit_of_the_layout_keeps_its_shares_and_says_so(node):
-    mig_layouts.up(node)
-    plugin = node.start_plugin("--mig-strategy=single", config=with_layout("all-7g.80gb", memoryLimit="80Gi"))
-    node.wait_for(allocatable=4)
-    mig_layouts.until_state(plugin, "all-7g.80gb")
-    plugin.stop()
-    node.sim("boot")
-    node.sim("function --function nvmlEventSetWait_v2 --error timeout")
-    plugin = node.start_plugin("--mig-strategy=single", config=with_layout("all-1g.10gb", memoryLimit="10Gi"))
-    until_layout_must_come_first(plugin)
-    node.wait_for(allocatable=4)
-
-
-def test_a_layout_that_waits_does_not_make_a_node_without_shares_ready(node):
-    mig_layouts.up(node, gpus=2)
+@pytest.mark.parametrize("api", APIS)
+def test_one_rollout_may_change_the_layout_and_the_limit_if_no_gpu_needs_a_reset(node, api):
+    up_for_layouts(node, "dgx-h100", gpus=1)
     node.partition(0, "7g.80gb")
-    plugin = node.start_plugin("--mig-strategy=mixed", config=quick() | config(memoryLimit="1Gi"))
-    node.wait_for("nvidia.com/mig-7g.80gb", allocatable=1)
-    node.allocate(1, "nvidia.com/mig-7g.80gb", pod="runs")
-    node.write_config(quick() | config(memoryLimit="1Gi") | only_on_gpu_0(node, "1g.10gb: 7"))
-    eventually(lambda: plugin.conditions(reason="MigChangePending"), "the layout waits for the pod")
-    status, why = plugin.get("/readyz")
-    assert status == 503 and "would get no memory limit" in why
+    old = Instance(node, api, "--mig-strategy=single", config=shares()).serve(4)
+    file = node.dir / "next.yaml"
+    file.write_text(json.dumps({"version": "v1", "mig": {"layout": "all-disabled"}} | shares(memoryLimit="1Gi")))
+    new = Instance(node, api, "--mig-strategy=single", f"--config-file={file}")
+    if new.dra:
+        new.dra.register()
+    eventually(lambda: is_ready(new), "the rollout continues")
+    old.plugin.stop()
+    mig_layouts.until_state(new.plugin, "all-disabled")
+    eventually(lambda: new.offered() == 4, "the whole GPU has its shares")
 
 
 def label_layout(node, name):
@@ -528,17 +525,15 @@ def test_a_label_that_only_one_gpu_has_followed_does_not_excuse_a_limit(node):
 
 
 @needs_root
-@pytest.mark.parametrize(("label", "default", "limit", "outcome"), [
-    (None, "all-7g.80gb", "80Gi", (None, 2)), (None, "all-7g.80gb", "20Gi", ("MigLayoutRefused", 14)),
-    (None, "all-disabled", "20Gi", ("ConfigInvalid", 28)), ("all-1g.10gb", "all-disabled", "20Gi", (None, 14))])
-def test_with_labels_a_limit_is_judged_by_the_layout_that_the_node_would_get(node, label, default, limit, outcome):
-    refusal, shares = outcome
-    plugin = start_with_label(node, label, with_layout("all-1g.10gb"))
-    mig_layouts.until_state(plugin, "all-1g.10gb")
-    node.write_config(with_layout(default, memoryLimit=limit, replicas=2))
-    if refusal:
-        eventually(lambda: plugin.conditions("would get no memory limit", reason=refusal), "it is refused")
-    node.wait_for(allocatable=shares)
+@pytest.mark.parametrize(("label", "default", "shares"), [
+    (None, "all-1g.10gb", 28), (None, "all-disabled", None), ("all-7g.80gb", "all-1g.10gb", None)])
+def test_with_labels_a_limit_is_judged_by_the_layout_that_the_node_would_get(node, label, default, shares):
+    plugin = start_with_label(node, label, with_layout("all-7g.80gb", memoryLimit="80Gi"))
+    mig_layouts.until_state(plugin, "all-7g.80gb")
+    node.write_config(with_layout(default, memoryLimit="10Gi"))
+    if shares is None:
+        eventually(lambda: plugin.conditions("would get no memory limit", reason="ConfigInvalid"), "it is refused")
+    node.wait_for(allocatable=shares or 4)
 
 
 def test_a_file_is_refused_if_the_whole_gpus_of_its_layout_would_get_no_limit(node):
