@@ -12,5 +12,4 @@ fi
 git init --quiet $checkout
 git -C $checkout fetch --quiet --depth=1 "$PWD" "$commit"
 git -C $checkout checkout --quiet --force FETCH_HEAD
-# With the compiler of Debian 12, as it was released.
-CC=/usr/bin/gcc CXX=/usr/bin/g++ make -C $checkout native-image RELEASE_TARGETS="ndp ndp-kube ndp-sim"
+make -C $checkout native-image RELEASE_TARGETS="ndp ndp-kube ndp-sim"
