@@ -12,7 +12,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
 automountServiceAccountToken: false
 ---
 # What `ndp-kube agent` may do. agent-policies.yaml limits the changes to its own node.
@@ -22,7 +22,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent
 rules:
 - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
@@ -35,7 +35,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent
 subjects:
 - {kind: ServiceAccount, name: nvidia-device-plugin-service-account, namespace: kube-system}
@@ -47,7 +47,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent
   namespace: kube-system
 rules:
@@ -65,7 +65,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent
   namespace: kube-system
 subjects:
@@ -80,7 +80,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
 spec:
   selector:
     matchLabels:
@@ -169,7 +169,7 @@ spec:
       initContainers:
       # NVIDIA's toolkit would create the device nodes, but the node may not have it.
       - name: device-nodes
-        image: localhost/ndp:0.14.0
+        image: localhost/ndp:0.15.0
         imagePullPolicy: IfNotPresent
         command:
         - /bin/sh
@@ -186,7 +186,7 @@ spec:
         - {name: host-dev, mountPath: /driver-root/dev}
       containers:
       - name: nvidia-device-plugin-ctr
-        image: localhost/ndp:0.14.0
+        image: localhost/ndp:0.15.0
         imagePullPolicy: IfNotPresent
         env:
         - {name: AGENT_DIR, value: "/run/ndp"}
@@ -218,7 +218,7 @@ spec:
         - {name: cdi, mountPath: /var/run/cdi}
         - {name: agent, mountPath: /run/ndp}
       - name: agent
-        image: localhost/ndp:0.14.0
+        image: localhost/ndp:0.15.0
         imagePullPolicy: IfNotPresent
         command: [ndp-kube, agent]
         env:
@@ -270,7 +270,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent
 spec:
   failurePolicy: Fail
@@ -344,7 +344,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent-features
 spec:
   failurePolicy: Fail
@@ -380,7 +380,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent-events
 spec:
   failurePolicy: Fail
@@ -421,7 +421,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent
 spec:
   policyName: nvidia-device-plugin-agent
@@ -433,7 +433,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent-features
 spec:
   policyName: nvidia-device-plugin-agent-features
@@ -445,7 +445,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent-events
 spec:
   policyName: nvidia-device-plugin-agent-events

@@ -5,7 +5,7 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: ndp-observe
-  labels: {app.kubernetes.io/name: ndp-observe, app.kubernetes.io/version: "0.14.0"}
+  labels: {app.kubernetes.io/name: ndp-observe, app.kubernetes.io/version: "0.15.0"}
 spec:
   selector:
     matchLabels: {app.kubernetes.io/name: ndp-observe}
@@ -33,7 +33,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
       - name: ndp-observe
-        image: localhost/ndp:0.14.0
+        image: localhost/ndp:0.15.0
         command: [ndp, observe]
         env:
         # NVIDIA's container runtime reads these two, and adds the driver and the GPUs.

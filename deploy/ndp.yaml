@@ -10,7 +10,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
 automountServiceAccountToken: false
 ---
 # What `ndp-kube agent` may do. agent-policies.yaml limits the changes to its own node.
@@ -20,7 +20,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent
 rules:
 - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
@@ -32,7 +32,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent
 subjects:
 - {kind: ServiceAccount, name: nvidia-device-plugin-service-account, namespace: kube-system}
@@ -44,7 +44,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent
   namespace: kube-system
 rules:
@@ -62,7 +62,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
   name: nvidia-device-plugin-agent
   namespace: kube-system
 subjects:
@@ -77,7 +77,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: nvidia-device-plugin
     app.kubernetes.io/name: nvidia-device-plugin
-    app.kubernetes.io/version: 0.14.0
+    app.kubernetes.io/version: 0.15.0
 spec:
   selector:
     matchLabels:
@@ -166,7 +166,7 @@ spec:
       initContainers:
       # NVIDIA's toolkit would create the device nodes, but the node may not have it.
       - name: device-nodes
-        image: localhost/ndp:0.14.0
+        image: localhost/ndp:0.15.0
         imagePullPolicy: IfNotPresent
         command:
         - /bin/sh
@@ -183,7 +183,7 @@ spec:
         - {name: host-dev, mountPath: /driver-root/dev}
       containers:
       - name: nvidia-device-plugin-ctr
-        image: localhost/ndp:0.14.0
+        image: localhost/ndp:0.15.0
         imagePullPolicy: IfNotPresent
         env:
         - {name: AGENT_DIR, value: "/run/ndp"}
@@ -215,7 +215,7 @@ spec:
         - {name: cdi, mountPath: /var/run/cdi}
         - {name: agent, mountPath: /run/ndp}
       - name: agent
-        image: localhost/ndp:0.14.0
+        image: localhost/ndp:0.15.0
         imagePullPolicy: IfNotPresent
         command: [ndp-kube, agent]
         env:

@@ -15,7 +15,7 @@ spec:
       automountServiceAccountToken: false
       containers:
       - name: simulator
-        image: localhost/ndp-simulator:0.14.0
+        image: localhost/ndp-simulator:0.15.0
         command: [ndp-sim-node, /host, /sim, --profile=dgx-h100, --gpus=4, --seed=$(NODE_NAME)]
         env:
         - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}

@@ -178,7 +178,8 @@ def test_nvidias_image_is_replaced(given, used):
 
 @pytest.mark.parametrize(("tag", "kept"), [
     ("v{version}", True), ("v0.12.3-rc.1", True), (f"v0.11.0@sha256:{'a' * 64}", True),
-    ("v0.13.0", True), ("v0.12.3-ubi8", False), ("v0.14.5-ubuntu20.04", False), ("v0.15.0", False),
+    ("v0.13.0", True), ("v0.12.3-ubi8", False), ("v0.14.5-ubuntu20.04", False), ("v0.15.1-ubi8", False),
+    ("v0.16.0", False),
     (f"v0.20.0@sha256:{'a' * 64}", False)])
 def test_only_nvidias_tags_are_replaced(tag, kept):
     version = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]

@@ -163,7 +163,7 @@ The range of NVIDIA's tags must begin above ndp's own version. Below that, only 
   {{- $_ := set $image "tag" "" -}}
 {{- else if contains "k8s-device-plugin" $image.repository -}}
   {{- include "ndp.warn" (list . (printf "image.repository: %s looks like a copy of NVIDIA's image. The pods start only with ndp's." $image.repository)) -}}
-{{- else if and (eq (base $image.repository) "ndp") (regexMatch `^v0\.((1[5-9]|20)\.|1[2-4]\.[0-5]-ub(i|untu))` $image.tag) -}}
+{{- else if and (eq (base $image.repository) "ndp") (regexMatch `^v0\.((1[6-9]|20)\.|1[2-5]\.[0-5]-ub(i|untu))` $image.tag) -}}
   {{- $_ := set $image "tag" "" -}}
 {{- end -}}
 {{- if ne $given (include "ndp.image" .) -}}
