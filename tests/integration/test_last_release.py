@@ -87,7 +87,8 @@ def test_the_mps_pod(node, old_plugin):
             daemon.start()
         node.wait_for(allocatable=8)
         assert "CUDA_MPS_PIPE_DIRECTORY" in node.allocate(1)["response"]["envs"]
-        assert not plugin.conditions(reason="MpsLimitsUnchecked")
+        # These are H100s, on which only the last release's MPS pod sets a compute limit.
+        assert [each["reason"] for each in plugin.conditions()] == ([] if old_plugin else ["MpsUnsafeLimit"])
 
 
 def test_a_rollout_keeps_faults_and_fences(node, old_plugin):

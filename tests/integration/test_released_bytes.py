@@ -405,7 +405,8 @@ def test_mps(node):
         eventually((daemon.root / ".ready").exists, "MPS is ready")
         same(node, "mps-started", (daemon.root / GPU / ".started").read_text)
         same(node, "mps-status", (daemon.root / GPU / ".status").read_text,
-             lambda text: re.sub(r"(?m)^(\w+\t\w+\t)[^\t]+\t[^\t]+", r"\1TEXT\tTEXT", text))
+             # test_last_release.py shows that the last release ignores the line with the compute limit.
+             lambda text: re.findall(r"(?m)^(\w+\t\w+)\t[^\t\n]+\t[^\t\n]+\t(.*)", text))
         same(node, "mps-exclusive-gpus", (daemon.root / ".exclusive-gpus").read_text)
         same_names(node, "files-of-mps.txt", daemon.root)
     finally:

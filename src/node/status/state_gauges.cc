@@ -106,6 +106,20 @@ StateSamples ProblemSamples(const NodeReport& node) {
   return samples;
 }
 
+StateSamples ComputeLimitSamples(const NodeReport& node) {
+  StateSamples samples;
+  for (const report::GpuReport& gpu : node.gpus) {
+    for (const report::SharingReport& sharing : gpu.sharing) {
+      if (!sharing.compute_percent) continue;
+      samples.push_back({{{"gpu", gpu.uuid},
+                          {"index", std::to_string(gpu.index)},
+                          {"resource", sharing.resource}},
+                         *sharing.compute_percent / 100.0});
+    }
+  }
+  return samples;
+}
+
 }  // namespace
 
 void UpdateStateGauges(const report::NodeReport& node, metrics::Registry& metrics) {
@@ -114,6 +128,9 @@ void UpdateStateGauges(const report::NodeReport& node, metrics::Registry& metric
       "ndp_problems",
       "1 for each problem, with its next step. All faults of a GPU are one problem.",
       ProblemSamples(node));
+  metrics.ReplaceGauges("ndp_mps_compute_limit_ratio",
+                        "Share of the compute units that MPS allows a client with one share.",
+                        ComputeLimitSamples(node));
 }
 
 }  // namespace ndp::status

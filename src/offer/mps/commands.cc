@@ -45,8 +45,12 @@ struct ReportedLimits {
   std::vector<std::string_view> sizes;
 };
 
+int PercentOf(const ReportedLimits& reported) {
+  return static_cast<int>(std::lround(std::strtod(reported.percent.c_str(), nullptr)));
+}
+
 std::string WrongLimit(const ReportedLimits& reported, const Spec& spec) {
-  if (std::lround(std::strtod(reported.percent.c_str(), nullptr)) != spec.percent) {
+  if (PercentOf(reported) != spec.percent) {
     return fmt::format("the compute limit is {} % instead of {} %", reported.percent, spec.percent);
   }
   std::vector<SpecGpu> gpus = spec.gpus;
@@ -111,6 +115,7 @@ ControlStatus ParseStatus(std::string_view text, const Spec& spec,
     status.wrong_limit = "the control daemon does not report its limits";
     return status;
   }
+  status.percent = PercentOf(std::ranges::min(scopes, {}, PercentOf));
   status.busy = status.busy || scopes.size() != Scopes(spec, servers).size();
   if (!has_memory_limits) {
     status.wrong_limit = fmt::format("this driver has no command {}", Command("set", kMemory, ""));

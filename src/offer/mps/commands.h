@@ -4,6 +4,7 @@
 // list of commands here prints at least one line, so an empty answer means that it did not arrive.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -27,7 +28,8 @@ struct ControlStatus {
   // A server did not answer: it is starting, has just ended, or serves another command. Its limits
   // and clients are not known.
   bool busy = false;
-  std::string wrong_limit;  // the first one that differs from the spec; empty: none
+  std::optional<int> percent;  // the lowest compute limit of the daemon and its servers
+  std::string wrong_limit;     // the first one that differs from the spec; empty: none
   // wrong_limit is about a server that has limits for only some of the GPUs.
   bool server_lacks_gpus = false;
 };

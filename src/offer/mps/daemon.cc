@@ -154,6 +154,7 @@ std::vector<Condition> Daemon::held_gpus() const {
 
 void Daemon::Launch() {
   spec_ = *wanted_;
+  reported_percent_.reset();
   limits_verified_ = false;
   answered_ = false;
   busy_since_.reset();
@@ -374,6 +375,7 @@ void Daemon::OnSilence(const Error& error) {
 }
 
 void Daemon::UpdateLimits(const ControlStatus& status) {
+  if (status.percent) reported_percent_ = status.percent;
   wrong_limit_ = status.wrong_limit;
   server_lacks_gpus_ = status.server_lacks_gpus;
   if (status.busy) {

@@ -62,6 +62,8 @@ class Daemon {
   bool running() const { return child_ != nullptr; }
   bool ended() const { return !wanted_ && child_ == nullptr; }
   const Spec& spec() const { return spec_; }  // of the control daemon that runs
+  // The compute limit that it has last reported, or else the one that it was started with.
+  int applied_percent() const { return reported_percent_.value_or(spec_.percent); }
   std::vector<Condition> problems() const;
   // Blocks the GPUs that have left the resource. Nothing else can use them until its server ends.
   std::vector<Condition> held_gpus() const;
@@ -139,7 +141,8 @@ class Daemon {
   bool ending_ = false;           // on purpose
 
   bool ready_ = false;
-  std::string why_, next_step_;               // if it is not ready
+  std::string why_, next_step_;  // if it is not ready
+  std::optional<int> reported_percent_;
   std::string wrong_limit_;                   // although it was just set
   bool server_lacks_gpus_ = false;            // the likely cause of wrong_limit_
   std::vector<std::string> earlier_clients_;  // that came before the limits were in force

@@ -8,12 +8,13 @@
 //   .not-installed        exists if the driver lacks the programs of MPS
 //   .status               what is wrong, if it is not about one resource
 //   <resource>/.started   exists while the resource is ready; its GPUs
-//   <resource>/.status    what is wrong
+//   <resource>/.status    what is wrong, and the compute limit that the control daemon applies
 #pragma once
 
 #include <filesystem>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
@@ -41,14 +42,18 @@ struct RootLock {
 Result<RootLock> LockRoot(const std::filesystem::path& root);
 bool ProgramRuns(const std::filesystem::path& root);
 
-Status WriteStatus(const std::filesystem::path& root, const Spec& spec, bool ready,
+Status WriteStatus(const std::filesystem::path& root, const Spec& spec, bool ready, int percent,
                    const std::vector<Condition>& problems);
 void RemoveStatus(const std::filesystem::path& root, const std::string& resource);
 
-// For the plugin: all that is wrong. NVIDIA's daemon only makes `.started`, and it is empty.
-std::vector<Condition> ReadStatus(const std::filesystem::path& root,
-                                  const resources::Resource& resource,
-                                  config::Deployment deployment);
+struct ResourceStatus {
+  std::vector<Condition> problems;
+  // The compute limit that a new client with one share gets. Not set without a control daemon.
+  std::optional<int> share_percent;
+};
+// For the plugin. NVIDIA's daemon only makes `.started`, and it is empty.
+ResourceStatus ReadStatus(const std::filesystem::path& root, const resources::Resource& resource,
+                          config::Deployment deployment);
 
 Status WriteNodeStatus(const std::filesystem::path& root, const std::vector<Condition>& problems);
 std::vector<Condition> ReadNodeStatus(const std::filesystem::path& root);
@@ -72,6 +77,8 @@ class StatusReader {
   std::vector<Condition> OfResource(const std::filesystem::path& root,
                                     const resources::Resource& resource,
                                     config::Deployment deployment);
+  // ResourceStatus::share_percent, as of the last call of OfResource.
+  std::optional<int> SharePercent(const std::string& resource) const;
   // Whether the resource has a control daemon that may serve the GPU, even one that only waits for
   // its last clients.
   bool DaemonHas(const std::filesystem::path& root, const std::string& resource,
@@ -84,6 +91,7 @@ class StatusReader {
 
   const os::PartContext deps_;
   std::map<std::filesystem::path, std::unique_ptr<os::DirectoryWatch>> watches_;
+  std::map<std::string, std::optional<int>> share_percents_;  // by resource
   os::EventLoop::Handle recheck_lock_;
 };
 

@@ -373,7 +373,7 @@ void Supervisor::Publish() {
       continue;
     }
     const std::vector<Condition> found = daemon->problems();
-    check(WriteStatus(root_, daemon->spec(), daemon->ready(), found));
+    check(WriteStatus(root_, daemon->spec(), daemon->ready(), daemon->applied_percent(), found));
     problems.insert(problems.end(), found.begin(), found.end());
     all_ready = all_ready && daemon->ready();
     ++at;

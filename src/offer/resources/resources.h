@@ -21,6 +21,8 @@ namespace ndp::resources {
 struct MpsShare {
   std::uint64_t memory_mib = 0;  // 0: not limited, because the size of the GPU is unknown
   int percent = 100;             // of the compute units
+  bool percent_is_configured = false;
+  bool needs_all_units = false;  // with less than 100 percent, CUDA can compute wrong results
   bool operator==(const MpsShare&) const = default;
 };
 

@@ -44,6 +44,11 @@ int MostMpsClients(const inventory::Gpu& gpu, const inventory::MachineState& mac
   return driver.value_or(0) < 590 ? 48 : 60;
 }
 
+// On Hopper, cuBLAS before CUDA 13.5 silently computes wrong products in an MPS client that has
+// only some of the multiprocessors (NVIDIA's issue 6862950). Which limits are safe depends on the
+// model, and each image has its own cuBLAS.
+bool NeedsAllUnits(const inventory::Gpu& gpu) { return gpu.compute_capability == std::pair(9, 0); }
+
 // 0 if it is not known, and before Volta, where MPS has no limits.
 int Multiprocessors(const inventory::Gpu& gpu) {
   if (!gpu.cores || !gpu.compute_capability || gpu.before_volta()) return 0;
@@ -215,7 +220,9 @@ class Sharer {
     const std::uint64_t memory = gpu != nullptr ? gpu->memory_bytes.value_or(0) : 0;
     const auto replicas = static_cast<std::uint64_t>(entry.replicas);
     return {.memory_mib = entry.memory_limit.value_or(memory / replicas) >> 20,
-            .percent = entry.compute_limit.value_or(100 / entry.replicas)};
+            .percent = entry.compute_limit.value_or(100 / entry.replicas),
+            .percent_is_configured = entry.compute_limit.has_value(),
+            .needs_all_units = gpu != nullptr && NeedsAllUnits(*gpu)};
   }
 
   void Add(const std::string& name, Device device, const SharedResource* entry,
@@ -262,11 +269,36 @@ class Sharer {
          .next_step = "use fewer replicas, or raise computeLimit or memoryLimit"});
   }
 
+  // A daemon has one compute limit for all its GPUs, so one Hopper GPU decides for the resource.
+  void AdjustComputeLimit(Resource& resource) {
+    const auto hopper = std::ranges::find_if(resource.devices, [](const Device& device) {
+      return device.mps && device.mps->needs_all_units;
+    });
+    if (hopper == resource.devices.end()) return;
+    const SharedResource& entry = *mps_entries_.at(hopper->uuid);
+    const int percent = entry.compute_limit.value_or(100);
+    for (Device& device : resource.devices) {
+      if (device.mps) device.mps->percent = percent;
+    }
+    if (percent == 100) return;
+    out_.conditions.push_back(
+        {.target = {.resource = resource.name},
+         .reason = Reason::kConfigWarning,
+         .message =
+             fmt::format("{}: with a computeLimit of {} on the {}, cuBLAS from CUDA 12.6 to "
+                         "13.4 can compute wrong results without an error",
+                         entry.where.Text(), percent, machine_.FindUuid(hopper->gpu_uuid)->model()),
+         .next_step =
+             "set computeLimit to 100 and recreate the pods that use MPS, unless all their "
+             "images have CUDA 13.5 or later"});
+  }
+
   void AddMps(const SharedResource& entry, Device& device) {
     const std::string why = WhyNoMps(device, entry.replicas);
     if (why.empty()) {
       device.mps = ShareOf(device, entry);
-      return CheckShareSize(entry, device, *device.mps);
+      mps_entries_[device.uuid] = &entry;
+      return;
     }
     out_.conditions.push_back(
         {.target = device.target(""),
@@ -313,6 +345,10 @@ class Sharer {
   // Every container with a device of an MPS resource gets access to its daemon, so the daemon must
   // serve all of them.
   Status CheckMps(Resource& resource) {
+    AdjustComputeLimit(resource);
+    for (const Device& device : resource.devices) {
+      if (device.mps) CheckShareSize(*mps_entries_.at(device.uuid), device, *device.mps);
+    }
     CheckEqualLimits(resource);
     // Limits are for each GPU. So two shares are worth twice as much only on the same one.
     if (!resource.fail_requests_greater_than_one && resource.devices.size() > 1) {
@@ -372,6 +408,7 @@ class Sharer {
   const BuildContext& context_;
   Resources& out_;
   std::map<std::string, Resource> resources_;
+  std::map<std::string, const SharedResource*> mps_entries_;  // by the UUID of a device
 };
 
 }  // namespace

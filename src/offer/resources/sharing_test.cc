@@ -183,12 +183,40 @@ TEST(SharingTest, MpsLimitsCanBeSetForEachResource) {
   entry.compute_limit = 40;
   const auto set = Load(Sharing({entry}, config::SharingStrategy::kMps), TestGpus(1));
   ASSERT_THAT(set, IsOk());
-  EXPECT_EQ(set->resources[0].devices[0].mps, (MpsShare{.memory_mib = 15360, .percent = 40}));
+  EXPECT_EQ(set->resources[0].devices[0].mps,
+            (MpsShare{.memory_mib = 15360, .percent = 40, .percent_is_configured = true}));
   EXPECT_FALSE(set->resources[0].fail_requests_greater_than_one) << "all shares are on one GPU";
   const auto two = Load(Sharing({entry}, config::SharingStrategy::kMps), TestGpus(2));
   ASSERT_THAT(two, IsOk());
   EXPECT_TRUE(two->resources[0].fail_requests_greater_than_one);
   EXPECT_THAT(two->conditions, ElementsAre(Warns("MpsOneShare", "its shares are on 2 GPUs")));
+}
+
+TEST(SharingTest, NoNumberOfReplicasGivesHopperAComputeLimit) {
+  constexpr std::pair kHopper(9, 0), kAmpere(8, 6), kBlackwell(10, 0);
+  const auto load = [](const std::vector<std::pair<int, int>>& models, int replicas) {
+    auto machine = TestGpus(static_cast<unsigned>(models.size()));
+    for (std::size_t i = 0; i < models.size(); ++i) {
+      machine.gpus[i].compute_capability = models[i];
+      machine.gpus[i].cores = 1280;
+    }
+    auto settings = Sharing({TestEntry(0, kGpu, replicas)}, config::SharingStrategy::kMps);
+    settings.sharing.fail_requests_greater_than_one = true;
+    return Load(settings, machine).value();
+  };
+  const auto percents = [](const Resources& set) {
+    std::vector<int> found;
+    for (const Device& device : set.resources[0].devices) found.push_back(device.mps->percent);
+    return found;
+  };
+  for (int replicas = 2; replicas <= 48; ++replicas) {
+    EXPECT_THAT(percents(load({kHopper}, replicas)), ElementsAre(100));
+    const Resources mixed = load({kAmpere, kHopper, kBlackwell}, replicas);
+    EXPECT_THAT(percents(mixed), ElementsAre(100, 100, 100));
+    EXPECT_THAT(mixed.conditions, IsEmpty()) << "no share is too small";
+    EXPECT_THAT(percents(load({kAmpere, kBlackwell}, replicas)),
+                ElementsAre(100 / replicas, 100 / replicas));
+  }
 }
 
 TEST(SharingTest, MpsSharesThatAreProbablyTooSmallHaveAWarning) {
