@@ -5,7 +5,7 @@ import pytest
 from support.realnvml.apis import untainted
 from support.realnvml.containers import ContainerNode
 from support.realnvml.machine import RELEASE, uuid
-from support.realnvml.platforms import Gke, OperatorWithStrayNvml
+from support.realnvml.platforms import Gke, OperatorWithStrayNvml, UsrLocal
 from support.sim.node import GPU, eventually
 
 pytestmark = pytest.mark.long
@@ -16,6 +16,8 @@ pytestmark = pytest.mark.long
     (Gke, "dra", "early", "550"),
     (OperatorWithStrayNvml, "device-plugin", "early", "550"),
     (OperatorWithStrayNvml, "dra", "late", "550"),
+    (UsrLocal, "device-plugin", "early", "550"),
+    (UsrLocal, "dra", "early", "550"),
     pytest.param(Gke, "device-plugin", "early", "535", marks=RELEASE),
     pytest.param(Gke, "dra", "late", "535", marks=RELEASE),
     pytest.param(OperatorWithStrayNvml, "device-plugin", "late", "535", marks=RELEASE),
@@ -51,3 +53,12 @@ def test_nvidia_smi_shows_the_gpu_of_the_pod(machine, kind, api, driver, branch)
     eventually(lambda: not node.status()["conditions"], "the node has no condition")
     node.ndp("doctor")
     assert node.ndp_pod.container_status()["restartCount"] == 0
+
+
+def test_a_driver_root_with_an_empty_dev(machine):
+    platform = UsrLocal(machine.boot("550", gpus=1))
+    platform.install_driver()
+    node = ContainerNode(machine)
+    node.install(nvidiaDriverRoot=str(platform.directory))
+    printed, (held,) = node.result(node.job({GPU: 1}).running())
+    assert printed.endswith(f"(UUID: {held})\nEND 0"), printed

@@ -17,7 +17,7 @@ from support.sim.driver_layouts import MULTIARCH
 from support.sim.last_release import last_release, with_last_release
 from support.sim.node import BIN, Node, eventually
 from support.sim.node_kinds import KINDS
-from support.sim.node_variants import VARIANTS
+from support.sim.node_variants import USR_LOCAL, VARIANTS
 from support.sim.pods import APIS, Instance, edits_of, missing_sources, on_node
 
 ALL = KINDS | VARIANTS
@@ -141,7 +141,7 @@ def outcome(folder, kind, api):
 
 
 @with_last_release
-@with_each_api(ALL)
+@with_each_api(name for name in ALL if ALL[name].profile != USR_LOCAL.profile)  # its simulator lacks that profile
 def test_the_last_release_chooses_the_same_root_and_gives_the_same_answers(node, name, api):
     with last_release():
         then = outcome(node.dir / "new", ALL[name], api)

@@ -13,6 +13,7 @@ std::string CleanPath(std::string_view path);
 std::string JoinPath(std::string_view root, std::string_view path);
 std::string_view ParentPath(std::string_view path);  // "/a/b" of "/a/b/c", "/" of "/c"
 std::string_view BaseName(std::string_view path);
+bool IsBelow(std::string_view path, std::string_view directory);  // both clean; not for "/"
 // Where a symbolic link at `link` leads if it says `target`.
 std::string TargetPath(std::string_view link, std::string_view target);
 

@@ -91,7 +91,13 @@ Result<std::vector<Mount>> BuildDriverMounts(const Discovery& discovery,
   for (const auto& [device_class, edits] : extras) {
     for (const Mount& mount : edits.mounts) AddOnce(mount, mounts);
   }
-  for (const Mount& mount : discovery.options().own_mounts) AddOnce(mount, mounts);
+  for (const Mount& own : discovery.options().own_mounts) {
+    // A runtime cannot create a mount point below a read-only mount.
+    std::erase_if(mounts, [&own](const Mount& mount) {
+      return IsBelow(CleanPath(mount.container_path), own.container_path);
+    });
+    AddOnce(own, mounts);
+  }
   return mounts;
 }
 

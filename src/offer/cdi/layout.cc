@@ -27,10 +27,6 @@ std::string InUsr(std::string_view path) {
   return (path.starts_with("/lib") ? "/usr" : "") + std::string(path);
 }
 
-bool IsBelow(std::string_view path, std::string_view directory) {
-  return path.starts_with(directory) && path.substr(directory.size()).starts_with('/');
-}
-
 // The real file below the driver root. Not set for a mount of ndp's own.
 std::optional<std::string> SourceOf(const Discovery& discovery, const Mount& mount) {
   const std::string root = CleanPath(discovery.options().driver_root);

@@ -62,6 +62,28 @@ class Gke(Platform):
         self.load_module("/dev")
 
 
+class UsrLocal(Platform):
+    """As on the recorded H200: the loader and the kernel's firmware path lead into /usr/local/nvidia."""
+
+    driver_root = "/"
+    directory = pathlib.Path("/usr/local/nvidia")
+
+    def install_driver(self) -> None:
+        version = next(self.spare.glob("lib/libnvidia-ml.so.*.*")).name.removeprefix("libnvidia-ml.so.")
+        move(self.spare.glob("bin/*"), self.directory / "bin")
+        move(self.spare.glob("lib/*"), self.directory / "lib64")
+        shutil.copy(self.directory / "bin/nvidia-smi", "/usr/bin")
+        for link in filter(os.path.islink, (self.directory / "lib64").iterdir()):
+            pathlib.Path("/lib", link.name).symlink_to(link)
+        (self.directory / "dev").mkdir()
+        write(self.directory / f"firmware/nvidia/{version}/gsp_ga10x.bin", "firmware")
+        write("/sys/module/firmware_class/parameters/path", f"{self.directory}/firmware\n")
+        with open("/etc/ld.so.conf", "a") as config:
+            config.write(f"{self.directory}/lib64\n")
+        subprocess.run(["ldconfig", "-X"], check=True)
+        self.load_module("/dev")
+
+
 class OperatorWithStrayNvml(Platform):
     """The GPU Operator's driver container and toolkit. A package has left the NVML of another driver on the node."""
 

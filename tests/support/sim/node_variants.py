@@ -26,6 +26,9 @@ OPERATOR_DRIVER = variant(
     OPERATOR_TOOLKIT, "the GPU Operator's driver on Ubuntu", "NVIDIA/gpu-driver-container", layouts.driver_container,
     profile="driver-container", driver_root=layouts.DRIVER_CONTAINER, dev_root=layouts.DRIVER_CONTAINER)
 
+USR_LOCAL = variant(PLAIN, "the driver in /usr/local/nvidia", "tests/recordings/h200-580.178.04.jsonl", None,
+                    profile="h200")
+
 JETPACK = "NVIDIA/nvidia-container-toolkit: drivers.csv in testdata"
 K0S = KINDS["k0s with containerd 1.7"]
 MICROK8S = "var/snap/microk8s/common/run/containerd.sock"
@@ -57,6 +60,8 @@ VARIANTS = {kind.name: kind for kind in [
     variant(PLAIN, "Debian 13", "the file lists of Debian's packages", layouts.debian_13),
     variant(K3S, "Debian 13 with the toolkit", "the same", layouts.debian_13),
     variant(PLAIN, "Flatcar", "flatcar/scripts, setup-nvidia", layouts.flatcar),
+    USR_LOCAL,
+    variant(K3S, "the driver in /usr/local/nvidia, with the toolkit", USR_LOCAL.source, None, profile="h200"),
     variant(KINDS["Talos"], "Talos with its links", "siderolabs/extensions", layouts.talos),
 
     variant(KINDS["EKS with Amazon Linux 2023"], "EKS with the driver in lib64", "awslabs/amazon-eks-ami",
