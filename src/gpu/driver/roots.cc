@@ -5,6 +5,8 @@
 #include <string_view>
 
 #include "base/path.h"
+#include "driver/injection.h"
+#include "nvml/driver_root.h"
 #include "nvml/driver_search.h"
 #include "os/host_fs.h"
 
@@ -31,8 +33,34 @@ void FindRoots(config::Loaded& loaded) {
     common.driver_root_ctr_path = JoinPath(common.driver_root_ctr_path, *directory);
   }
   if (IsSet(loaded, "dev-root")) return;
-  const bool has_dev = os::HostFs(common.driver_root_ctr_path).IsDirectory("/dev");
-  common.dev_root = has_dev ? CleanPath(common.driver_root) : "/";
+  common.dev_root = DefaultDevRoot(common.driver_root, os::HostFs(common.driver_root_ctr_path));
+}
+
+bool HasDeviceNodes(const os::HostFs& root) {
+  return root.IsDirectory("/dev") && !root.Devices("/dev", "").empty();
+}
+
+std::string DefaultDevRoot(std::string_view driver_root, const os::HostFs& driver) {
+  const std::string root = CleanPath(driver_root);
+  return root != "/" && HasDeviceNodes(driver) ? root : "/";
+}
+
+os::HostFs DevicesRoot(std::string_view driver_root, std::string_view dev_root,
+                       const os::HostFs& driver, const os::HostFs& host) {
+  const std::string wanted = CleanPath(dev_root);
+  if (wanted == CleanPath(driver_root)) return driver.IsDirectory("/dev") ? driver : host;
+  const auto place = wanted == "/" ? host.root() : nvml::DriverRoot(host).Locate(wanted);
+  const bool is_visible = place && os::HostFs(*place).IsDirectory("/dev");
+  if (!HasDeviceNodes(driver)) return is_visible ? os::HostFs(*place) : host;
+  // Unless the node's /dev is mounted, a container has at most a copy from the time of its start.
+  const bool is_copy =
+      place == "/" && RunsInContainer(host) && !IsHostDevMount(LastOwnMounts(host), "/dev");
+  return is_visible && !is_copy ? os::HostFs(*place) : driver;
+}
+
+os::HostFs DevicesRoot(const config::Common& common) {
+  return DevicesRoot(common.driver_root, common.dev_root, os::HostFs(common.driver_root_ctr_path),
+                     os::HostFs(common.host_root));
 }
 
 }  // namespace ndp::driver

@@ -51,7 +51,7 @@ int RunCdi(const std::string& name, const std::vector<std::string>& args) {
   generate.Option("--output", output, "file to write [standard output]");
   generate.Path("--driver-root", options.cdi.driver_root, "driver root on the host [/]");
   generate.Path("--dev-root", options.cdi.dev_root,
-                "root of the device nodes on the host [the driver root]");
+                "root of the device nodes on the host [the driver root if it has any, or /]");
   generate.Path("--driver-root-ctr-path", options.driver_root,
                 "where this process sees the driver root [the driver root]");
   generate.Path("--host-root", options.host_root, "where this process sees /sys and /proc [/]");

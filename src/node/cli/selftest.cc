@@ -15,6 +15,7 @@
 #include "config/load.h"
 #include "config/variables.h"
 #include "doc/value.h"
+#include "driver/roots.h"
 #include "observe/history_client.h"
 #include "os/host_fs.h"
 #include "os/process.h"
@@ -31,12 +32,21 @@ bool IsWorkloadPod(const selftest::SelftestOptions& options) {
          !os::HostFs(options.kubelet_directory).IsDirectory("/");
 }
 
-std::string FindDriverRoot(const std::string& host_root, const std::string& kubelet_socket) {
+// The selftest names the driver root by the path at which it sees that directory.
+void CompleteRoots(const std::string& kubelet_socket, config::Common& common) {
   config::Loaded loaded;
-  loaded.settings.common.host_root = host_root;
-  const auto plugin = AskReport(kubelet_socket);
-  FindRootsOfPlugin(plugin.ok() ? plugin->settings : doc::Value(), loaded);
-  return loaded.settings.common.driver_root_ctr_path;
+  config::Common& found = loaded.settings.common;
+  if (common.driver_root_ctr_path.empty()) {
+    found.host_root = common.host_root;
+    const auto plugin = AskReport(kubelet_socket);
+    FindRootsOfPlugin(plugin.ok() ? plugin->settings : doc::Value(), loaded);
+    common.driver_root_ctr_path = found.driver_root_ctr_path;
+  }
+  common.driver_root = common.driver_root_ctr_path = AbsoluteFrom(common.driver_root_ctr_path);
+  common.dev_root =
+      found.dev_root != found.driver_root
+          ? found.dev_root
+          : driver::DefaultDevRoot(common.driver_root, os::HostFs(common.driver_root));
 }
 
 bool IsStandardOutput(const std::string& file) {
@@ -158,8 +168,7 @@ int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
     return RefuseArguments(name, "--timeout: expected a time from 1s to 1h, e.g. 120s");
   }
   host_root = host_root.empty() ? "/" : AbsoluteFrom(host_root);
-  if (driver_root.empty()) driver_root = FindDriverRoot(host_root, kubelet_socket);
-  driver_root = AbsoluteFrom(driver_root);
+  CompleteRoots(kubelet_socket, options.common);
   options.kubelet_directory = SocketDirectory(kubelet_socket);
   options.in_pod = IsWorkloadPod(options);
   if (observer_report) return WriteObserverReport(name, options);

@@ -2,5 +2,5 @@
 ndp_library(NAME observe
   SRCS history.cc history_client.cc observation.cc observer.cc
   HDRS history.h history_client.h observation.h observer.h
-  DEPS base os doc report config nvml inventory health resources mps ledger status
+  DEPS base os doc report config nvml inventory driver health resources mps ledger status
   TESTS history_test.cc observation_test.cc)

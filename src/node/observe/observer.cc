@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "base/log.h"
+#include "driver/roots.h"
 #include "health/machine.h"
 #include "health/xid.h"
 #include "ledger/describe.h"
@@ -217,7 +218,7 @@ class Observer {
   bool CannotOpen(const inventory::Gpu& gpu, const inventory::MachineState& state) const {
     const os::HostFs host(settings().common.host_root);
     if (!host.Exists("/sys/bus/pci/devices/" + gpu.pci_bus_id)) return false;
-    const os::HostFs devices = health::DevicesRoot(settings().common);
+    const os::HostFs devices = driver::DevicesRoot(settings().common);
     return std::ranges::any_of(gpu.device_nodes, [&](const std::string& node) {
       return !state.device_nodes.contains(node) ||
              (::access(devices.Path(node).c_str(), R_OK | W_OK) != 0 && errno != ENOENT);

@@ -14,7 +14,7 @@
 namespace ndp::selftest {
 
 struct SelftestOptions {
-  config::Common common;                    // its driver root and its host root
+  config::Common common;                    // its roots
   std::filesystem::path kubelet_directory;  // of the node's own plugins; only read
   bool in_pod = false;                      // a pod that has got its GPUs from a plugin
   Duration limit{};                         // of one step

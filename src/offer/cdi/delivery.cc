@@ -29,6 +29,7 @@ bool NeedsHooks(Platform platform) {
 
 std::string WhySettingsAreUnseen(const NodeFacts& facts) {
   if (!facts.runtime.name.empty()) return facts.runtime.name + " does not report its settings";
+  if (facts.lacks_runtime) return "no container runtime was found";
   return facts.sees_node ? "no container runtime has answered" : kNodeUnseen;
 }
 
@@ -193,6 +194,8 @@ class NeedFinder {
     if (!runtime().name.empty()) {
       need.met = kYes;
       need.text = fmt::format("{}, {}", runtime().name, runtime().socket);
+    } else if (facts_.lacks_runtime) {
+      need.next_step = "check that the container runtime is running, and that ndp runs as root";
     } else if (!facts_.sees_node) {
       need.next_step = config::HowToSeeNode(settings_);
     }

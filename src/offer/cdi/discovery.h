@@ -10,6 +10,7 @@
 #include "base/path.h"
 #include "cdi/options.h"
 #include "cdi/spec.h"
+#include "driver/roots.h"
 #include "nvml/driver_search.h"
 #include "os/host_fs.h"
 
@@ -22,13 +23,12 @@ using nvml::IsPrintablePath;
 
 class Discovery {
  public:
-  // All arguments must outlive it. Device nodes are in the driver root if that has a /dev,
-  // otherwise on the host.
+  // All arguments must outlive it.
   Discovery(const CdiOptions& options, const os::HostFs& driver, const os::HostFs& host)
       : options_(options),
         driver_(driver),
         host_(host),
-        devices_(driver_.IsDirectory("/dev") ? driver : host) {}
+        devices_(driver::DevicesRoot(options.driver_root, options.dev_root, driver, host)) {}
 
   const CdiOptions& options() const { return options_; }
   const DriverRoot& driver() const { return driver_; }
@@ -43,7 +43,7 @@ class Discovery {
   const CdiOptions& options_;
   DriverRoot driver_;
   const os::HostFs& host_;
-  const os::HostFs& devices_;
+  os::HostFs devices_;
 };
 
 // Where the host has a file of the driver.

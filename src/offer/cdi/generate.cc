@@ -6,6 +6,7 @@
 #include "cdi/hook_program.h"
 #include "config/resolve.h"
 #include "driver/platform.h"
+#include "driver/roots.h"
 #include "os/host_fs.h"
 
 namespace ndp::cdi {
@@ -17,7 +18,6 @@ Result<Built> GenerateSpec(GenerateOptions options) {
     return Error(Code::kInvalidArgument,
                  fmt::format("CDI does not allow the kind \"{}/{}\"", cdi.vendor, cdi.gpu_class));
   }
-  cdi.dev_root = cdi.dev_root.empty() ? cdi.driver_root : config::DevRootOf(cdi.dev_root);
   if (options.driver_root.empty()) options.driver_root = cdi.driver_root;
   cdi.explicit_host_paths = CleanPath(options.driver_root) != CleanPath(cdi.driver_root);
   cdi.disabled_hooks = {options.disabled_hooks.begin(), options.disabled_hooks.end()};
@@ -25,6 +25,8 @@ Result<Built> GenerateSpec(GenerateOptions options) {
   cdi.environment = ProcessEnvironment();
   const os::HostFs driver_root(options.driver_root);
   const os::HostFs host(options.host_root);
+  cdi.dev_root = cdi.dev_root.empty() ? driver::DefaultDevRoot(cdi.driver_root, driver_root)
+                                      : config::DevRootOf(cdi.dev_root);
   NDP_TRY(const driver::OneScan scan, driver::ScanOnce({.driver_root_ctr_path = options.driver_root,
                                                         .host_root = options.host_root}));
   const inventory::MachineState& machine = scan.machine;

@@ -18,7 +18,7 @@ struct GenerateOptions {
     cdi.dev_root.clear();
   }
 
-  CdiOptions cdi;           // an empty dev_root means the driver root
+  CdiOptions cdi;           // an empty dev_root means driver::DefaultDevRoot
   std::string driver_root;  // where this process sees it; empty: where the host has it
   std::string host_root = "/";
   bool no_all_device = false;

@@ -12,6 +12,7 @@
 #include "base/text.h"
 #include "cdi/toml.h"
 #include "driver/injection.h"
+#include "driver/roots.h"
 #include "nvml/driver_search.h"
 
 namespace ndp::cdi {
@@ -163,7 +164,7 @@ void ReadRoots(const config::Common& common, const std::optional<os::HostFs>& no
     if (dev_root != driver_root || !driver.IsDirectory("/")) return;
     if (driver.Device(kControl).ok()) {
       facts.has_dev_root = Fact::kYes;
-    } else if (dev_root != "/" && !driver.IsDirectory("/dev") && nvml::HasDriver(driver)) {
+    } else if (dev_root != "/" && !driver::HasDeviceNodes(driver) && nvml::HasDriver(driver)) {
       facts.has_dev_root = Fact::kNo;
       facts.found_dev_root = "/";
     }
@@ -308,6 +309,7 @@ NodeFacts NodeFactsReader::Read(const config::Settings& settings, inventory::Pla
 
   NodeFacts facts{.platform = platform,
                   .sees_node = node.has_value(),
+                  .lacks_runtime = !node && !driver::RunsInContainer(os::HostFs(common.host_root)),
                   .runtime = runtime,
                   .dev = ReadDevView(common, mounts)};
   facts.reads_cdi_directory = ReadsDirectory(root, facts.runtime, settings.cdi.spec_dir);

@@ -37,7 +37,8 @@ struct Toolkit {
 
 struct NodeFacts {
   inventory::Platform platform = inventory::Platform::kUnknown;
-  bool sees_node = false;  // whether this process sees the node's /
+  bool sees_node = false;      // whether this process sees the node's /
+  bool lacks_runtime = false;  // this process is in no container, and finds no runtime's socket
   ContainerRuntime runtime;
   Toolkit toolkit;
 

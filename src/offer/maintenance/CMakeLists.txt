@@ -9,4 +9,4 @@ ndp_library(NAME maintenance
   TESTS
     files_test.cc mig_layouts_test.cc mig_placement_test.cc mig_plan_test.cc mig_step_test.cc monitors_test.cc
     reset_steps_test.cc resets_test.cc rounds_test.cc step_test.cc threads_test.cc
-  DEPS base os doc store instances report config nvml inventory health resources mps cdi ledger)
+  DEPS base os doc store instances report config nvml inventory driver health resources mps cdi ledger)

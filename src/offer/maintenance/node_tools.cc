@@ -14,7 +14,7 @@
 #include "base/one_line.h"
 #include "base/text.h"
 #include "config/deployment.h"
-#include "health/machine.h"
+#include "driver/roots.h"
 #include "maintenance/gpu_programs.h"
 #include "maintenance/monitors.h"
 #include "nvml/dl_driver.h"
@@ -218,7 +218,7 @@ std::string PrivilegeWarning(config::Deployment deployment) {
 }
 
 Status CreateCapabilityNode(const config::Common& common, const std::string& path) {
-  const os::HostFs devices = health::DevicesRoot(common);
+  const os::HostFs devices = driver::DevicesRoot(common);
   NDP_TRY(const unsigned kind, CapabilityMajor(os::HostFs(common.host_root), devices));
   const auto number = ParseUnsigned(path.substr(path.find_last_not_of("0123456789") + 1));
   NDP_CHECK(number.has_value());
