@@ -1,6 +1,7 @@
-// A stand-in for `nvidia-cuda-mps-control`. Options, commands, answers and the log in the
-// foreground are those of NVIDIA's program (driver 550), as far as ndp uses them. tests/driver
-// compares the two. A server is only a number here, but it needs libcuda, as the real one does.
+// A stand-in for `nvidia-cuda-mps-control`. Options, commands and answers are those of NVIDIA's
+// program, as far as ndp uses them. tests/driver compares them with drivers 535 and 550. The log in
+// the foreground is that of driver 580 in tests/logs. A server is only a number here and takes no
+// GPU memory, but it needs libcuda, as the real one does.
 //
 // A process becomes a client by connecting to the socket `control` in the pipe directory and
 // sending "client PID". It stays one until it closes the connection. "fault" makes it cause a GPU
@@ -27,12 +28,14 @@
 
 #include <algorithm>
 #include <csignal>
+#include <cstdint>
 #include <cstdio>
 #include <cstdlib>
 #include <ctime>
 #include <filesystem>
 #include <fstream>
 #include <map>
+#include <set>
 #include <sstream>
 #include <string>
 #include <string_view>
@@ -54,11 +57,11 @@ std::string Variable(const char* name, const char* otherwise) {
 
 fs::path PipeDirectory() { return Variable("CUDA_MPS_PIPE_DIRECTORY", "/tmp/nvidia-mps"); }
 
-// The machine's root, if it has the file with the words.
+// The simulated machine's root, or "/" in a container.
 fs::path MachineRoot() {
   std::error_code error;
   fs::path directory = fs::read_symlink("/proc/self/exe", error);
-  while (directory.has_relative_path() && !fs::exists(directory / kWords, error)) {
+  while (directory.has_relative_path() && !fs::exists(directory / ".ndp-sim", error)) {
     directory = directory.parent_path();
   }
   return directory;
@@ -81,6 +84,29 @@ int UsableGpus() {
   std::error_code error;
   const fs::directory_iterator gpus(MachineRoot() / "proc/driver/nvidia/gpus", error);
   return std::max(1, static_cast<int>(std::distance(begin(gpus), end(gpus))) - 1);
+}
+
+struct Gpu {
+  std::string name, uuid;
+};
+
+// Those that a new server is given, in the order of their PCI addresses.
+std::vector<Gpu> VisibleGpus() {
+  std::error_code error;
+  const fs::directory_iterator found(MachineRoot() / "proc/driver/nvidia/gpus", error);
+  const std::string visible = Variable("CUDA_VISIBLE_DEVICES", "");
+  std::vector<Gpu> gpus;
+  for (const fs::path& directory : std::set<fs::path>(begin(found), end(found))) {
+    std::ifstream file(directory / "information");
+    Gpu gpu;
+    for (std::string key, value; std::getline(file, key, ':');) {
+      std::getline(file >> std::ws, value);
+      if (key == "Model") gpu.name = value;
+      if (key == "GPU UUID") gpu.uuid = value;
+    }
+    if (visible.empty() || visible.contains(gpu.uuid)) gpus.push_back(gpu);
+  }
+  return gpus;
 }
 
 int Socket(sockaddr_un& address) {
@@ -134,6 +160,9 @@ class Daemon {
     if (!Has("no-status"))
       std::ofstream(PipeDirectory() / "nvidia-cuda-mps-control.pid") << getpid();
     Log("Starting control daemon using socket " + std::string(address.sun_path));
+    Log("To connect CUDA applications to this daemon, set env CUDA_MPS_PIPE_DIRECTORY=" +
+        PipeDirectory().string());
+    Log("CUDA MPS Control binary version: 13000");
     while (!quit_ || (!Clients().empty() && (deadline_ == 0 || std::time(nullptr) < deadline_))) {
       std::vector<pollfd> fds = {{listener, POLLIN, 0}};
       for (const auto& [fd, connection] : connections_) fds.push_back({fd, POLLIN, 0});
@@ -159,11 +188,54 @@ class Daemon {
     std::string client;  // its PID
     int user = 0;
     bool waits = false;  // for a server of its user
+    int server = 0;      // that has admitted it
   };
 
-  static void Log(const std::string& text, const char* writer = "Control", int pid = getpid()) {
+  // The line is written together with that of the next Log.
+  static void Queue(const std::string& text, const char* writer = "Control", int pid = getpid()) {
     std::printf("[2026-01-01 00:00:00.000 %s %5d] %s\n", writer, pid, text.c_str());
+  }
+
+  static void Log(const std::string& text, const char* writer = "Control", int pid = getpid()) {
+    Queue(text, writer, pid);
     std::fflush(stdout);
+  }
+
+  void LogAsServer(const std::string& text) const { Log(text, "Server", server_); }
+
+  static std::string NewClient(const Connection& connection, const std::string& state) {
+    return "NEW CLIENT " + connection.client + " from user " + std::to_string(connection.user) +
+           ": Server " + state;
+  }
+
+  static std::string Context(const Connection& connection, int number) {
+    return "{PID: " + connection.client + ", Context ID: " + std::to_string(number) + "}";
+  }
+
+  // A process connects twice: in cuInit, and for its context.
+  void LogAdmission(const Connection& connection) const {
+    for (const int number : {0, 1}) {
+      const std::string context = Context(connection, number);
+      if (number == 1) Queue(NewClient(connection, "already exists"));
+      Queue("Received new client request for " + context, "Server", server_);
+      Queue("Client " + context + " connected", "Server", server_);
+      Queue("Creating worker thread for client " + context, "Server", server_);
+    }
+    if (!gpus_.empty()) {
+      LogAsServer("Device " + gpus_[0].name + " (uuid " + gpus_[0].uuid + ") is associated");
+    }
+    LogAsServer("Status of client " + Context(connection, 1) + " is ACTIVE");
+  }
+
+  // The spelling is NVIDIA's.
+  void LogExit(const Connection& connection) const {
+    const std::string failed = "Server failed to recevie command with status 806, assuming client ";
+    LogAsServer(failed + Context(connection, 1) + " exit");
+    LogAsServer("Client " + Context(connection, 1) +
+                " exiting. Number of active client contexts is " +
+                std::to_string(Clients().size() - 1) + ".");
+    LogAsServer(failed + Context(connection, 0) + " exit");
+    LogAsServer("Client process " + connection.client + " disconnected");
   }
 
   void StartServer() {
@@ -171,6 +243,9 @@ class Daemon {
     const std::string server = std::to_string(server_);
     Log("Starting new server " + server + " for user " + std::to_string(server_user_));
     if (dlopen("libcuda.so.1", RTLD_LAZY) == nullptr) return EndServer(1);  // without a word
+    Log("Startup", "Other", server_);
+    Log("Connecting to control daemon on socket: " + (PipeDirectory() / "control").string(),
+        "Other", server_);
     Log("Initializing server process", "Other", server_);
     const int gpus = UsableGpus();
     if (gpus == 0) {
@@ -180,7 +255,27 @@ class Daemon {
     }
     server_limits_ = defaults_;
     server_limits_.devices = gpus;
+    gpus_ = VisibleGpus();
+    if (std::ssize(gpus_) > gpus) gpus_.resize(static_cast<std::size_t>(gpus));
+    for (std::size_t i = 0; i < gpus_.size(); ++i) {
+      LogAsServer("Creating server context on device " + std::to_string(i) + " (" + gpus_[i].name +
+                  ")");
+    }
+    LogAsServer("Created anonymous shared memory region mps.shm." + std::to_string(server_user_) +
+                "." + server);
+    LogAsServer("CUDA MPS Server for Linux/Unix. Binary version: 13000");
+    LogAsServer("Display Driver version: 580");
     Log("NEW SERVER " + server + ": Ready");
+    LogAsServer("Active Threads Percentage set to " + Percentage(server_limits_, ""));
+    for (const auto& [device, mib] : server_limits_.mib) {
+      if (mib == 0 || device >= gpus) continue;
+      std::ostringstream text;
+      text << "Device pinned memory limit for device " << device << " set to 0x" << std::hex
+           << (std::int64_t{mib} << 20) << " bytes";
+      LogAsServer(text.str());
+    }
+    LogAsServer("Server Priority set to 0");
+    LogAsServer("Server has started");
   }
 
   void EndServer(int status) {
@@ -191,8 +286,9 @@ class Daemon {
   }
 
   void ShutDownServer() {
-    Log("Waiting for current clients to finish", "Server", server_);
-    Log("Exiting", "Server", server_);
+    LogAsServer("Server has been notified to shutdown");
+    LogAsServer("Waiting for current clients to finish");
+    LogAsServer("Exiting");
     EndServer(0);
   }
 
@@ -218,7 +314,12 @@ class Daemon {
       server_user_ = connection.user;
       for (int i = 0; i < kAttempts && server_ == 0; ++i) StartServer();
       connection.waits = false;
-      if (server_ == 0) shutdown(fd, SHUT_RDWR);
+      connection.server = server_;
+      if (server_ == 0) {
+        shutdown(fd, SHUT_RDWR);
+      } else {
+        LogAdmission(connection);
+      }
     }
   }
 
@@ -248,10 +349,10 @@ class Daemon {
         std::istringstream(connection.text.substr(7)) >> connection.client >> connection.user;
         connection.text.clear();
         connection.waits = true;
-        Log("NEW CLIENT " + connection.client + " from user " + std::to_string(connection.user) +
-            ": Server " +
-            (Serves(connection.user) ? "already exists"
-                                     : "is not ready, push client to pending list"));
+        Log("User did not send valid credentials");
+        Log(NewClient(connection, Serves(connection.user)
+                                      ? "already exists"
+                                      : "is not ready, push client to pending list"));
         AdmitClients();
       } else if (connection.text == "kill\n") {
         KillServer();
@@ -259,6 +360,7 @@ class Daemon {
       return;
     }
     if (connection.client.empty()) Serve(fd, connection.text);
+    if (server_ != 0 && connection.server == server_) LogExit(connection);
     Close(fd);
   }
 
@@ -361,6 +463,7 @@ class Daemon {
   std::map<int, Connection> connections_;
   int server_ = 0;  // its PID; 0: none
   int server_user_ = 0;
+  std::vector<Gpu> gpus_;  // of the server
   bool fault_ = false;
   bool quit_ = false;
   std::time_t deadline_ = 0;
