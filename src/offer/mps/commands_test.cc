@@ -52,6 +52,12 @@ TEST(CommandsTest, ALimitThatIsMissingOrDifferentIsWrong) {
   EXPECT_THAT(ParseStatus("", ThreeGpus(), {}).wrong_limit, HasSubstr("does not report"));
 }
 
+TEST(CommandsTest, TheAnswersOfDriver580ForAQuarterOfAnH200AreRight) {
+  const Spec quarter{.gpus = {{.uuid = "GPU-a", .memory_mib = 35942}}, .percent = 25};
+  EXPECT_EQ(ParseStatus("25.0\n35G\n", quarter, {}).wrong_limit, "");
+  EXPECT_THAT(ParseStatus("25.0\n36G\n", quarter, {}).wrong_limit, HasSubstr("36G"));
+}
+
 TEST(CommandsTest, OnlyAServerWithSomeOfTheLimitsLacksGpus) {
   EXPECT_TRUE(ServerSays("25.0\n512M\n").server_lacks_gpus);
   for (const char* text : {"25.0\n", "25.0\n512M\n6G\n", "25.0\n512M\n7G\n"}) {
@@ -112,6 +118,29 @@ TEST(ControlLogTest, ServersAreHeardDuringCommands) {
   const LogEvent second = read("Control 9] Server 39 exited with status 1").value();
   EXPECT_EQ(second.kind, LogEvent::Kind::kServerFailed);
   EXPECT_EQ(second.cause, "");
+}
+
+TEST(ControlLogTest, ALineAboutAClientIsRoutineUnlessItCanReportAFault) {
+  const struct {
+    const char* line;
+    bool is_routine;
+  } rows[] = {
+      {"NEW CLIENT 7 from user 0: Server already exists", true},
+      {"Status of client {7, 1} is ACTIVE", true},
+      {"Receive command failed, assuming client exit", true},
+      {"Server failed to recevie command with status 806, assuming client {PID: 7} exit", true},
+      {"Server failed to recevie command with status 999, assuming client {PID: 7} exit", false},
+      {"Status of client {7, 1} is INACTIVE", false},
+      {"Client process 7 encountered a fatal GPU error.", false},
+      {"Client {PID: 7} exiting. Number of active client contexts is 0. FAULT", false},
+      {"Failed to accept new client. Maximum number of clients (48) reached.", false},
+      {"The following clients have a sticky error set:", false},
+      {"Forcefully terminating client 7", false},
+      {"Teardown in progress, client creation denied", false},
+  };
+  for (const auto& row : rows) {
+    EXPECT_EQ(ControlLog().Read(row.line).value().is_routine, row.is_routine) << row.line;
+  }
 }
 
 TEST(ControlLogTest, TheTextOfAClientsCommandIsNoEvent) {

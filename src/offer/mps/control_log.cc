@@ -1,5 +1,8 @@
 #include "mps/control_log.h"
 
+#include <fnmatch.h>
+
+#include <algorithm>
 #include <utility>
 
 #include "base/text.h"
@@ -11,6 +14,35 @@ namespace {
 std::string NewPid(std::string_view line) {
   const auto words = Split(line.substr(0, line.find(':')), ' ');
   return words.size() > 2 && ParseUnsigned(words[2]) ? std::string(words[2]) : "";
+}
+
+// Other lines about a client may report a fault, so they are not guessed from single words.
+bool IsRoutine(const std::string& line) {
+  static constexpr const char* kPatterns[] = {
+      "User did not send valid credentials",
+      "NEW CLIENT * from user *: Server already exists",
+      "NEW CLIENT * from user *: Server is not ready, push client to pending list",
+      "Device * is associated",
+      "Status of client {*} is ACTIVE",
+      "Client Priority set to *",
+      "Client *[0-9] disconnected",
+      // Driver 580. Status 806 means that the client has closed its connection.
+      "Received new client request for {*}",
+      "Client {*} connected",
+      "Creating worker thread for client {*}",
+      "Server failed to rece*e command with status 806, assuming client {*} exit",
+      "Client {*} exiting. Number of active client contexts is *",
+      // Drivers 535 and 550.
+      "Received new client request",
+      "Worker created",
+      "Creating worker thread",
+      "Receive command failed, assuming client exit",
+      "Client {*} exit",
+      "Client disconnected. Number of active client contexts is *",
+      "Client process disconnected",
+  };
+  return std::ranges::any_of(
+      kPatterns, [&](const char* pattern) { return fnmatch(pattern, line.c_str(), 0) == 0; });
 }
 
 }  // namespace
@@ -61,6 +93,7 @@ std::optional<LogEvent> ControlLog::Read(std::string_view line) {
   } else if (from_control && in_commands_ && !line.starts_with("Exit with status")) {
     return std::nullopt;
   }
+  event.is_routine = event.kind != Kind::kFault && IsRoutine(event.text);
   return event;
 }
 

@@ -22,6 +22,7 @@ struct LogEvent {
   std::string text;   // without time and writer
   std::string cause;  // of a failure, usually in the server's words; empty if it is unknown
   std::string pid;    // of a new client, or of a server that is ready; empty if the line has none
+  bool is_routine = false;  // one of the lines that a client without a fault causes
 };
 
 class ControlLog {

@@ -218,7 +218,8 @@ void Daemon::OnLogLine(std::string_view line) {
   const std::optional<LogEvent> event = control_log_.Read(line);
   if (!event) return;
   last_line_ = event->text;
-  log::Info("MPS log", {{"resource", spec_.resource}, {"line", last_line_}});
+  log::Write(event->is_routine ? log::Level::kDebug : log::Level::kInfo, "MPS log",
+             {{"resource", spec_.resource}, {"line", last_line_}});
   if (event->kind == LogEvent::Kind::kNewClient && !event->pid.empty()) clients_.Add(event->pid);
   if (ending_ || !wanted_) return;
   switch (event->kind) {
@@ -227,7 +228,7 @@ void Daemon::OnLogLine(std::string_view line) {
       return;
     case LogEvent::Kind::kServerReady:
       shared_memory_ = {event->pid, deps_.shared_memory / control_log_.shared_memory_file()};
-      // Another driver may not log the name, or may not need the file to stay.
+      // Driver 580 has no such file, and another driver may not need the file to stay.
       if (!shared_memory_->Exists()) shared_memory_.reset();
       start_error_.clear();
       server_killed_ = false;

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import pathlib
+import re
 import signal
 import socket
 import subprocess
@@ -55,12 +56,14 @@ class Mps:
         self.env = os.environ | {"PATH": f"{node.root}/usr/bin:{os.environ['PATH']}",
                                  "KUBELET_SOCKET": str(node.kubelet_dir / "kubelet.sock")}
 
-    def start(self):
+    def start(self, verbosity: int = 4) -> None:
+        """Only the debug log names the clients, and `client` waits for that."""
         with self.log_path.open("ab") as log:
             self.process = subprocess.Popen(
                 [str(BIN / "mps-control-daemon"), f"--config-file={self.config}",
                  f"--driver-root-ctr-path={self.node.root}", f"--host-root={self.node.root}",
-                 f"--mps-root-ctr-path={self.root}"], stdout=log, stderr=log, env=self.env)  # fmt: skip
+                 f"--mps-root-ctr-path={self.root}", f"--v={verbosity}"],
+                stdout=log, stderr=log, env=self.env)  # fmt: skip
 
     def start_plugin(self, config, capacity=8):
         self.node.start_kubelet()
@@ -88,7 +91,8 @@ class Mps:
         """A process that uses the GPUs through MPS."""
 
         def count():
-            return self.log_path.read_text().count(f"NEW CLIENT {os.getpid()}")
+            # A client's second announcement follows the line about its context 0.
+            return len(re.findall(rf'(?m)(?<!Context ID: 0}}"\n)^.*NEW CLIENT {os.getpid()} ', self.log_path.read_text()))
 
         before = count()
         with socket.socket(socket.AF_UNIX) as connection:
