@@ -68,12 +68,24 @@ struct GraphicsProperties {
   Property<GraphicsProperty>* entries;
 };
 
-enum class BusProperty : uint32_t { kType = 0, kCoherentDmaFlags = 0x0b, kNumber = 0x0f };
+enum class BusProperty : uint32_t {
+  kType = 0,
+  kLinkAbilities = 3,
+  kLinkStatus = 7,
+  kCoherentDmaFlags = 0x0b,
+  kNumber = 0x0f,
+  kGenerations = 0x2d,
+};
 constexpr uint32_t kPciExpress = 3;
 
 struct BusProperties {
   uint32_t count;
   Property<BusProperty> entries[52];
+};
+
+struct BusPropertiesByPointer {
+  uint32_t count;
+  Property<BusProperty>* entries;
 };
 
 struct ProcessorOrder {
