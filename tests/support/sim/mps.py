@@ -92,7 +92,8 @@ class Mps:
 
         def count():
             # A client's second announcement follows the line about its context 0.
-            return len(re.findall(rf'(?m)(?<!Context ID: 0}}"\n)^.*NEW CLIENT {os.getpid()} ', self.log_path.read_text()))
+            first = rf'(?m)(?<!Context ID: 0}}"\n)^.*NEW CLIENT {os.getpid()} '
+            return len(re.findall(first, self.log_path.read_text()))
 
         before = count()
         with socket.socket(socket.AF_UNIX) as connection:
