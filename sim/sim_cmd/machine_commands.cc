@@ -94,6 +94,7 @@ Result<std::vector<unsigned>> ParseOrder(const Simulation& simulation, std::stri
 
 void SumProcesses(Machine& machine, unsigned slot) {
   Gpu& gpu = machine.gpus[slot];
+  gpu.BeforeLoadChanges(WallClockUs());
   gpu.load = gpu.memory_used_mib = 0;
   for (const GpuProcess& each : machine.processes) {
     if (each.pid == 0 || each.slot != slot) continue;
@@ -297,6 +298,10 @@ const std::vector<Setting>& Settings() {
       {"--fan", {}, "Percent", &Gpu::fan},
       {"--power-limit", {}, "Watts", &Gpu::power_limit},
       {"--max-power-limit", {}, "Watts", &Gpu::max_power_limit},
+      {"--bmc-power-limit",
+       {},
+       "Watts; only the enforced limit shows it; -1: there is none",
+       &Gpu::bmc_power_limit},
       {"--power-violation", {}, "Nanoseconds at the power limit", &Gpu::power_violation},
       {"--thermal-violation", {}, "Nanoseconds slowed down by heat", &Gpu::thermal_violation},
       {"--memory-temperature", {}, "Degrees", &Gpu::memory_temperature},
@@ -335,6 +340,14 @@ const std::vector<Setting>& Settings() {
        {},
        "1: in a virtual machine, where Ampere needs a reboot for a new MIG mode",
        &Gpu::passed_through},
+      {"--confidential",
+       {{"off", "0"}, {"on", "1"}, {"protected-pcie", "2"}},
+       "Confidential computing: off, on or protected-pcie",
+       &Gpu::confidential},
+      {"--confidential-ready",
+       {},
+       "1: confidential GPUs accept work, until the next boot",
+       &Gpu::confidential_ready},
       {"--hide-mig-profiles",
        {},
        "1: MIG profiles are listed only in MIG mode, as by driver 535",
@@ -380,6 +393,7 @@ Status Set(const SimOptions& options) {
     for (unsigned i = 0; i < kMaxGpus; ++i) {
       if (!machine.gpus[i].known || slot.value_or(i) != i) continue;
       Gpu& gpu = machine.gpus[i];
+      gpu.BeforeLoadChanges(WallClockUs());
       const bool had_joined = gpu.fabric_state_now() == 3;
       for (std::size_t n = 0; n < options.settings.size(); ++n) {
         if (options.settings[n]) gpu.*Settings()[n].field = *options.settings[n];
@@ -402,8 +416,7 @@ Status ChangeProcess(const SimOptions& options) {
     });
     if (entry != all.end()) {
       process.earlier_load = entry->load;
-      process.load_since_us =
-          std::chrono::system_clock::now().time_since_epoch() / std::chrono::microseconds(1);
+      process.load_since_us = WallClockUs();
     }
     if (entry == all.end()) entry = std::ranges::find(all, 0U, &GpuProcess::pid);
     if (entry == all.end()) return Invalid("there are {} processes already", kMaxProcesses);

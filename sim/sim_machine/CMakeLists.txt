@@ -11,8 +11,8 @@ file(GENERATE OUTPUT ${CMAKE_CURRENT_BINARY_DIR}/built_in.cc
   CONTENT "${profiles}  };\n}\n\n}  // namespace ndp::sim\n")
 
 ndp_library(NAME sim_machine
-  SRCS controls.cc files.cc mig_layout.cc profile.cc replay.cc simulation.cc
-  HDRS controls.h files.h mig_layout.h profile.h replay.h simulation.h
+  SRCS controls.cc files.cc mig_layout.cc profile.cc replay.cc simulation.cc usr_local.cc
+  HDRS controls.h files.h mig_layout.h profile.h replay.h simulation.h usr_local.h
   DEPS base os doc nvml record sim_state
   TESTS simulation_test.cc
   TEST_LINK ${CMAKE_DL_LIBS})

@@ -64,6 +64,7 @@ void PowerOn(Gpu& gpu) {
   const MigLayout layout = restored ? gpu.mig : MigLayout();
   Reset(gpu);
   gpu.mig = layout;
+  gpu.confidential_ready = 0;
 }
 
 Status Clear(Simulation& simulation, std::optional<unsigned> slot) {
@@ -87,6 +88,7 @@ Status Clear(Simulation& simulation, std::optional<unsigned> slot) {
         if (*fault > 0) *fault = 0;
       }
       gpu.pcie_lanes = Gpu().pcie_lanes;
+      gpu.bmc_power_limit = -1;
       if (gpu.vgpu_license == 0) gpu.vgpu_license = 1;
     }
   });

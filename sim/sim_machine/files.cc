@@ -13,6 +13,7 @@
 
 #include "base/text.h"
 #include "os/file.h"
+#include "sim_machine/usr_local.h"
 #include "sim_state/mig.h"
 
 namespace ndp::sim {
@@ -153,6 +154,27 @@ std::string SharedObject(std::string_view soname) {
   return {reinterpret_cast<const char*>(&image), sizeof image};
 }
 
+// In the format that nvml/ld_cache.cc reads.
+std::string LoaderCache(std::string_view libraries) {
+  constexpr std::size_t kHeader = 48, kEntry = 24;
+  constexpr std::size_t kElf64 = 0x0303;
+  const auto word = [](std::size_t value) {
+    const auto number = static_cast<std::uint32_t>(value);
+    return std::string(reinterpret_cast<const char*>(&number), sizeof number);
+  };
+  std::vector<std::string_view> paths = Split(libraries, '\n');
+  std::erase(paths, "");
+  std::string cache = "glibc-ld.so.cache1.1" + word(paths.size());
+  cache.resize(kHeader);
+  std::string names;
+  for (const std::string_view path : paths) {
+    const std::size_t at = kHeader + paths.size() * kEntry + names.size();
+    cache += word(kElf64) + word(at + path.rfind('/') + 1) + word(at) + std::string(12, '\0');
+    names.append(path).push_back('\0');
+  }
+  return cache + names;
+}
+
 namespace {
 
 File Text(std::string text, unsigned mode = 0444) {
@@ -170,8 +192,9 @@ void AddDevice(Files& files, const std::string& root, const std::string& path, u
 }
 
 void AddPackage(Files& files, const Machine& machine, const std::string& root) {
+  const bool is_flat = machine.gke || machine.usr_local;
   const std::string version = machine.driver_version;
-  const std::string libraries = root + (machine.gke ? "lib64" : kLibraryDirectory) + "/";
+  const std::string libraries = root + (is_flat ? "lib64" : kLibraryDirectory) + "/";
   for (const Library& library : kLibraries) {
     const std::string path = libraries + std::string(library.name);
     const std::string name = path.substr(path.rfind('/') + 1);
@@ -206,21 +229,21 @@ void AddPackage(Files& files, const Machine& machine, const std::string& root) {
 
   for (const auto& [path, text] : kConfiguration) {
     constexpr std::string_view kShare = "usr/share/";  // GKE has what is in it at the top
-    const bool at_top = machine.gke && path.starts_with(kShare);
+    const bool at_top = is_flat && path.starts_with(kShare);
     files[root + std::string(at_top ? path.substr(kShare.size()) : path)] = Text(std::string(text));
   }
   for (const std::string_view name : kPrograms) {
-    files[fmt::format("{}{}/{}", root, machine.gke ? "bin" : "usr/bin", name)] = Text(
+    files[fmt::format("{}{}/{}", root, is_flat ? "bin" : "usr/bin", name)] = Text(
         fmt::format("#!/bin/sh\necho \"{} {} (simulated by ndp-sim)\"\n", name, version), 0755);
   }
-  files[fmt::format("{}{}/nvidia-smi", root, machine.gke ? "bin" : "usr/bin")] =
+  files[fmt::format("{}{}/nvidia-smi", root, is_flat ? "bin" : "usr/bin")] =
       Text(fmt::format(kNvidiaSmi, version), 0755);
   std::error_code ignored;
   files[".ndp-sim/ndp-sim"] = LinkTo(fs::read_symlink("/proc/self/exe", ignored).string());
-  files[fmt::format("{}{}/nvidia-cuda-mps-control", root, machine.gke ? "bin" : "usr/bin")] = {
+  files[fmt::format("{}{}/nvidia-cuda-mps-control", root, is_flat ? "bin" : "usr/bin")] = {
       .kind = Kind::kMpsControl, .mode = 0755};
   for (const char* name : {"gsp_ga10x.bin", "gsp_tu10x.bin"}) {
-    files[fmt::format("{}{}/nvidia/{}/{}", root, machine.gke ? "firmware" : "lib/firmware", version,
+    files[fmt::format("{}{}/nvidia/{}/{}", root, is_flat ? "firmware" : "lib/firmware", version,
                       name)] = Text("simulated\n");
   }
   files[root + "run/nvidia-persistenced/socket"] = {.kind = Kind::kSocket};
@@ -233,6 +256,7 @@ void AddModule(Files& files, const Machine& machine) {
   // The kernel makes a new directory whenever the module is loaded.
   files["sys/module/nvidia"] = {.kind = Kind::kDirectory,
                                 .text = std::to_string(machine.driver_loads)};
+  if (machine.nvlink_disabled) files["proc/driver/nvidia/params"] = Text("NvLinkDisable: 1\n");
   for (const Link& link : machine.links[0]) {
     if (link.end != kLinkToSwitch) continue;
     files["proc/driver/nvidia-nvswitch/devices/" + PciId(link.remote)] = {.kind = Kind::kDirectory};
@@ -265,9 +289,20 @@ void AddModule(Files& files, const Machine& machine) {
   files["proc/driver/nvidia-caps/mig-minors"] = Text(minors);
 }
 
+void AddDrmDevices(Files& files, const Gpu& gpu, unsigned slot, const std::string& root) {
+  const unsigned card = slot + 1;  // card 0 is the management controller's
+  const unsigned render = slot + 128;
+  AddDevice(files, root, fmt::format("dev/dri/card{}", card), 226, card, 0660, kVideo);
+  AddDevice(files, root, fmt::format("dev/dri/renderD{}", render), 226, render, 0660, kRender);
+  const std::string link = fmt::format("{}dev/dri/by-path/pci-{}-", root, PciId(gpu.pci));
+  files[link + "card"] = LinkTo(fmt::format("../card{}", card));
+  files[link + "render"] = LinkTo(fmt::format("../renderD{}", render));
+}
+
 void AddDriverDevices(Files& files, const Machine& machine, const std::string& root) {
   AddDevice(files, root, "dev/nvidiactl", 195, 255);
-  AddDevice(files, root, "dev/nvidia-modeset", 195, 254);
+  const bool has_display_modules = !machine.usr_local;
+  if (has_display_modules) AddDevice(files, root, "dev/nvidia-modeset", 195, 254);
   AddDevice(files, root, "dev/nvidia-uvm", 508, 0);
   AddDevice(files, root, "dev/nvidia-uvm-tools", 508, 1);
   AddDevice(files, root, "dev/nvidia-caps/nvidia-cap1", 236, 1, 0400);
@@ -279,13 +314,7 @@ void AddDriverDevices(Files& files, const Machine& machine, const std::string& r
     const unsigned slot = machine.order[i];
     const Gpu& gpu = machine.gpus[slot];
     AddDevice(files, root, fmt::format("dev/nvidia{}", slot), 195, slot);
-    const unsigned card = slot + 1;  // card 0 is the management controller's
-    const unsigned render = slot + 128;
-    AddDevice(files, root, fmt::format("dev/dri/card{}", card), 226, card, 0660, kVideo);
-    AddDevice(files, root, fmt::format("dev/dri/renderD{}", render), 226, render, 0660, kRender);
-    const std::string link = fmt::format("{}dev/dri/by-path/pci-{}-", root, PciId(gpu.pci));
-    files[link + "card"] = LinkTo(fmt::format("../card{}", card));
-    files[link + "render"] = LinkTo(fmt::format("../renderD{}", render));
+    if (has_display_modules) AddDrmDevices(files, gpu, slot, root);
     for (const MigDevice& mig : gpu.mig) {
       if (!mig.used) continue;
       const unsigned minor = InstanceMinor(slot, mig.gpu_instance);
@@ -333,6 +362,7 @@ void AddPciDevice(Files& files, const Machine& machine, unsigned slot) {
   add("max_link_speed", speed(highest));
   add("current_link_width", gpu.pcie_lanes);
   add("max_link_width", 16);
+  if (machine.usr_local) return;  // it has no nvidia-drm
   files[fmt::format("{}/drm/card{}", directory, slot + 1)] = {.kind = Kind::kDirectory};
   files[fmt::format("{}/drm/renderD{}", directory, slot + 128)] = {.kind = Kind::kDirectory};
 }
@@ -501,7 +531,13 @@ Files FilesOf(const Machine& machine) {
   files[dev_root + "dev"] = {.kind = Kind::kDirectory};
   files[dev_root + "dev.list"] = Text("", 0644);
   files[KernelLogPath(machine)] = Text("", 0644);
-  if (machine.driver_installed) AddPackage(files, machine, root);
+  if (machine.driver_installed && machine.usr_local) {
+    Files package;
+    AddPackage(package, machine, "");
+    InstallInUsrLocal(std::move(package), machine.driver_version, files);
+  } else if (machine.driver_installed) {
+    AddPackage(files, machine, root);
+  }
   if (machine.driver_loaded && !is_wsl) {
     AddModule(files, machine);
     AddDriverDevices(files, machine, dev_root);

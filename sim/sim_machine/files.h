@@ -44,6 +44,9 @@ Status ReplaceFiles(const std::filesystem::path& root, const Files& before, cons
 // A library that has only its SONAME.
 std::string SharedObject(std::string_view soname);
 
+// An /etc/ld.so.cache with these libraries, one path on each line.
+std::string LoaderCache(std::string_view libraries);
+
 // "0000:1b:00.0"
 std::string PciId(const PciAddress& address);
 

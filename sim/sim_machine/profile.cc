@@ -191,6 +191,19 @@ void MakeIntegrated(Gpu& gpu) {
   gpu.clock_reasons = gpu.pcie_replay_rate = gpu.encoder_load = gpu.decoder_load = -1;
 }
 
+void ReadPowerAndClocks(Fields& fields, Gpu& gpu) {
+  fields.ReadNumber("minPowerWatts", gpu.min_power_limit);
+  fields.ReadNumber("maxPowerWatts", gpu.max_power_limit);
+  fields.ReadNumber("idleClockMHz", gpu.idle_sm_clock);
+  fields.ReadNumber("maxClockMHz", gpu.max_sm_clock);
+  fields.ReadNumber("memoryClockMHz", gpu.max_memory_clock);
+  fields.ReadNumber("memoryTemperature", gpu.memory_temperature);
+  fields.ReadNumber("energyMillijoules", gpu.energy);
+  gpu.power_limit = gpu.max_power_limit;
+  gpu.sm_clock = gpu.max_sm_clock;
+  gpu.memory_clock = gpu.max_memory_clock;
+}
+
 // One entry stands for as many GPUs as it has PCI addresses.
 void ReadGpus(const Value& map, const std::string& identity, unsigned most, Machine& machine,
               std::string& mistake) {
@@ -198,6 +211,9 @@ void ReadGpus(const Value& map, const std::string& identity, unsigned most, Mach
   Gpu gpu{.known = true, .present = true, .brand = 14};
   SetText(gpu.name, fields.Text("name"));
   fields.ReadNumber("memoryMiB", gpu.memory_mib);
+  gpu.reserved_kib = (gpu.memory_mib << 10U) / 128;
+  fields.ReadNumber("reservedKiB", gpu.reserved_kib);
+  if (gpu.reserved_kib > gpu.memory_mib << 10U) fields.Mistake("reservedKiB exceeds memoryMiB");
   std::tie(gpu.compute_major, gpu.compute_minor) = TwoNumbers(fields.Text("computeCapability"));
   fields.ReadNumber("architecture", gpu.architecture);
   fields.ReadNumber("brand", gpu.brand);
@@ -211,6 +227,9 @@ void ReadGpus(const Value& map, const std::string& identity, unsigned most, Mach
   fields.ReadNumber("memoryUsedMiB", gpu.memory_used_mib);
   fields.ReadNumber("displayActive", gpu.display);
   fields.ReadNumber("migIdleMiB", gpu.mig_idle_mib);
+  fields.ReadNumber("passedThrough", gpu.passed_through);
+  fields.ReadNumber("loadSampleMicroseconds", gpu.sample_period_us);
+  ReadPowerAndClocks(fields, gpu);
   // ECC errors and XIDs. Newer GPUs also report poison, unavailability and the recovery action, and
   // remap rows of their memory. Older ones retire pages.
   gpu.event_types = 0x1 | 0x2 | 0x8 | 0xF000;
@@ -224,6 +243,7 @@ void ReadGpus(const Value& map, const std::string& identity, unsigned most, Mach
     gpu.mig_table = ReadMigTable(*mig, fields, mistake);
     gpu.event_types |= 0x100;  // a changed layout
   }
+  fields.ReadNumber("eventTypes", gpu.event_types);
   std::vector<std::string> addresses;
   std::vector<int> numa;
   fields.ReadList("pci", addresses);
@@ -253,6 +273,9 @@ void Connect(Machine& machine, unsigned from, const Link& link) {
 
 void ReadLinks(const Value& map, Machine& machine, std::string& mistake) {
   Fields fields(map, mistake);
+  if (const Value* disabled = fields.Find("disabled")) {
+    machine.nvlink_disabled = disabled->AsBool().value_or(false);
+  }
   unsigned to_switches = 0;
   fields.ReadNumber("nvswitch", to_switches);
   // Neighbouring links of a GPU end in different switches.
@@ -290,6 +313,14 @@ void ReadLinks(const Value& map, Machine& machine, std::string& mistake) {
   }
 }
 
+// The keys are names of functions.
+void ReadCallTimes(const Value& map, Machine& machine, std::string& mistake) {
+  Fields fields(map, mistake);
+  for (std::size_t i = 0; i < kFunctions.size(); ++i) {
+    fields.ReadNumber(std::string(kFunctions[i]), machine.call_us[i]);
+  }
+}
+
 // NVML's levels of nvmlDeviceGetTopologyCommonAncestor.
 std::uint8_t CommonAncestor(const Machine& machine, const std::vector<int>& switch_groups,
                             unsigned a, unsigned b) {
@@ -317,6 +348,7 @@ void ReadMachine(const Value& map, const ProfileOptions& options, Machine& machi
   }
   SetText(machine.driver_root, root.substr(1));
   machine.gke = fields.Text("driverLayout") == "gke";
+  machine.usr_local = fields.Text("driverLayout") == "usr-local";
   const auto [major, minor] = TwoNumbers(fields.Text("cuda"));
   machine.cuda_version = static_cast<int>(major * 1000 + minor * 10);
   fields.ReadNumber("imexChannels", machine.imex_channels);
@@ -331,6 +363,7 @@ void ReadMachine(const Value& map, const ProfileOptions& options, Machine& machi
     fields.Mistake("driver must be a version such as 570.86.15");
   }
   if (const Value* links = fields.Find("links")) ReadLinks(*links, machine, mistake);
+  if (const Value* times = fields.Find("callMicroseconds")) ReadCallTimes(*times, machine, mistake);
   std::vector<int> switch_groups;
   fields.ReadList("switchGroups", switch_groups);
   for (unsigned a = 0; a < machine.gpu_count; ++a) {

@@ -56,27 +56,6 @@ std::string Answers(const record::Recording& recording) {
   return lines;
 }
 
-// In the format that nvml/ld_cache.cc reads.
-std::string LoaderCache(std::string_view libraries) {
-  constexpr std::size_t kHeader = 48, kEntry = 24;
-  constexpr std::size_t kElf64 = 0x0303;
-  const auto word = [](std::size_t value) {
-    const auto number = static_cast<std::uint32_t>(value);
-    return std::string(reinterpret_cast<const char*>(&number), sizeof number);
-  };
-  std::vector<std::string_view> paths = Split(libraries, '\n');
-  std::erase(paths, "");
-  std::string cache = "glibc-ld.so.cache1.1" + word(paths.size());
-  cache.resize(kHeader);
-  std::string names;
-  for (const std::string_view path : paths) {
-    const std::size_t at = kHeader + paths.size() * kEntry + names.size();
-    cache += word(kElf64) + word(at + path.rfind('/') + 1) + word(at) + std::string(12, '\0');
-    names.append(path).push_back('\0');
-  }
-  return cache + names;
-}
-
 class ReplayBuilder {
  public:
   explicit ReplayBuilder(const record::Recording& recording) : recording_(recording) {}

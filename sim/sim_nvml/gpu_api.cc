@@ -72,8 +72,9 @@ NVML_API int nvmlSystemGetDriverVersion(char* version, unsigned length) {
 }
 NVML_API int nvmlSystemGetNVMLVersion(char* version, unsigned length) {
   NVML_BEGIN();
-  return CopyText(std::string("12.") + Library::Get().state()->machine().driver_version, version,
-                  length);
+  const Machine& machine = Library::Get().state()->machine();
+  return CopyText(std::to_string(machine.cuda_version / 1000) + "." + machine.driver_version,
+                  version, length);
 }
 NVML_API int nvmlSystemGetCudaDriverVersion_v2(int* version) {
   NVML_BEGIN();
@@ -104,9 +105,10 @@ NVML_API int nvmlDeviceGetHandleByPciBusId_v2(const char* bus_id, Handle* device
     wanted.domain = 0;
     std::sscanf(bus_id, "%x:%x.%x", &wanted.bus, &wanted.device, &function);
   }
+  if (function != 0) return kInvalidArgument;
   const Machine& machine = Library::Get().state()->machine();
   for (std::size_t i = 0; i < target.view->slots.size(); ++i) {
-    if (function == 0 && machine.gpus[target.view->slots[i]].pci == wanted) {
+    if (machine.gpus[target.view->slots[i]].pci == wanted) {
       return Library::Get().OpenGpu(*target.view, i, device);
     }
   }

@@ -263,7 +263,7 @@ Return Library::PlayFaults(unsigned function, int slot, bool with_latency) const
   for (;;) {
     const std::uint32_t seen = state->Changes();
     const auto faults = state->Read([&](const Machine& machine) {
-      Faults found;
+      Faults found{.latency_ns = std::int64_t{1000} * machine.call_us[function]};
       const std::int64_t now = MonotonicNs();
       for (const Rule& rule : std::span(machine.rules, std::min(machine.rule_count, kMaxRules))) {
         if (rule.function >= 0 && rule.function != static_cast<int>(function)) continue;

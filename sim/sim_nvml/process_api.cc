@@ -1,5 +1,7 @@
 // NVML's functions for the processes on a GPU, as nvml.h describes them.
-#include <chrono>
+#include <algorithm>
+#include <optional>
+#include <random>
 
 #include "sim_nvml/library.h"
 
@@ -48,6 +50,20 @@ Return ListProcesses(const Target& target, GpuProcess::Kind kind, unsigned* coun
   return CopyItems(items, out, count);
 }
 
+// The time of the last sample after `since_us` that has met the process at work. The chance for
+// each sample is the process's load, so one that seldom works can go unseen for seconds.
+std::optional<std::uint64_t> LastSampleOf(const GpuProcess& process, std::uint64_t period_us,
+                                          std::uint64_t since_us, std::uint64_t last_us) {
+  if (period_us == 0) return last_us;
+  constexpr std::uint64_t kKeptSamples = 1000;
+  since_us = std::max(since_us, last_us - kKeptSamples * period_us);
+  for (std::uint64_t at = last_us; at > since_us; at -= period_us) {
+    const unsigned load = at < process.load_since_us ? process.earlier_load : process.load;
+    if (load != 0 && std::mt19937_64(at + process.pid)() % 100 < load) return at;
+  }
+  return std::nullopt;
+}
+
 }  // namespace
 
 abi::Memory MemoryOfInstance(const Target& target) {
@@ -78,8 +94,7 @@ NVML_API int nvmlDeviceGetProcessUtilization(Handle device, abi::ProcessUtilizat
                                              unsigned* count, std::uint64_t since_us) {
   NVML_BEGIN_ON(device, kGpu);
   if (target.gpu.mig_mode) return kNotSupported;
-  const std::uint64_t now =
-      std::chrono::system_clock::now().time_since_epoch() / std::chrono::microseconds(1);
+  const std::uint64_t now = target.gpu.LastSampleAt(WallClockUs());
   std::vector<abi::ProcessUtilization> items;
   for (const GpuProcess& each : ProcessesOn(target)) {
     if ((each.kinds & GpuProcess::kMpsClient) != 0 || now <= since_us) continue;
@@ -88,7 +103,8 @@ NVML_API int nvmlDeviceGetProcessUtilization(Handle device, abi::ProcessUtilizat
     const auto load = static_cast<unsigned>(
         (each.earlier_load * (changed - since_us) + each.load * (now - changed)) /
         (now - since_us));
-    if (load != 0) items.push_back({.pid = each.pid, .timestamp_us = now, .sm = load});
+    const auto met = LastSampleOf(each, target.gpu.sample_period_us, since_us, now);
+    if (load != 0 && met) items.push_back({.pid = each.pid, .timestamp_us = *met, .sm = load});
   }
   return items.empty() ? kNotFound : CopyItems(items, out, count);
 }

@@ -1,4 +1,6 @@
 // NVML's functions for the use of a GPU, and for what slows it down.
+#include <algorithm>
+
 #include "sim_nvml/library.h"
 
 // NOLINTBEGIN(readability-identifier-naming): NVML's names.
@@ -7,8 +9,9 @@ namespace ndp::sim {
 
 NVML_API int nvmlDeviceGetUtilizationRates(Handle device, abi::Utilization* rates) {
   NVML_BEGIN_ON(device, kGpu);
-  if (target.gpu.mig_mode || target.gpu.load < 0) return kNotSupported;
-  return Set(rates, abi::Utilization{.gpu = static_cast<unsigned>(target.gpu.load),
+  const Gpu::Number load = target.gpu.SampledLoadAt(WallClockUs());
+  if (target.gpu.mig_mode || load < 0) return kNotSupported;
+  return Set(rates, abi::Utilization{.gpu = static_cast<unsigned>(load),
                                      .memory = static_cast<unsigned>(target.gpu.memory_load)});
 }
 NVML_API int nvmlDeviceGetMemoryInfo_v2(Handle device, abi::MemoryV2* memory) {
@@ -45,7 +48,9 @@ NVML_API int nvmlDeviceGetNumGpuCores(Handle device, unsigned* cores) {
 }
 NVML_API int nvmlDeviceGetClockInfo(Handle device, int type, unsigned* mhz) {
   NVML_BEGIN_ON(device, kGpu);
-  const auto clock = type == abi::kMemoryClock ? target.gpu.memory_clock : target.gpu.sm_clock;
+  const Gpu& gpu = target.gpu;
+  const auto sm_clock = gpu.has_idle_clock() ? gpu.idle_sm_clock : gpu.sm_clock;
+  const auto clock = type == abi::kMemoryClock ? gpu.memory_clock : sm_clock;
   return clock < 0 ? kNotSupported : Set(mhz, clock);
 }
 NVML_API int nvmlDeviceGetMaxClockInfo(Handle device, int type, unsigned* mhz) {
@@ -67,23 +72,38 @@ NVML_API int nvmlDeviceGetPowerManagementLimitConstraints(Handle device, unsigne
                                                           unsigned* highest) {
   NVML_BEGIN_ON(device, kGpu);
   if (target.gpu.max_power_limit < 0) return kNotSupported;
-  Set(lowest, target.gpu.max_power_limit * 1000 / 4);
-  return Set(highest, target.gpu.max_power_limit * 1000);
+  const Gpu::Number most = target.gpu.max_power_limit * 1000;
+  Set(lowest, target.gpu.min_power_limit < 0 ? most / 4 : target.gpu.min_power_limit * 1000);
+  return Set(highest, most);
+}
+NVML_API int nvmlDeviceGetPowerManagementDefaultLimit(Handle device, unsigned* milliwatts) {
+  NVML_BEGIN_ON(device, kGpu);
+  const Gpu::Number watts = target.gpu.max_power_limit;
+  return watts < 0 ? kNotSupported : Set(milliwatts, watts * 1000);
+}
+NVML_API int nvmlDeviceGetEnforcedPowerLimit(Handle device, unsigned* milliwatts) {
+  NVML_BEGIN_ON(device, kGpu);
+  Gpu::Number watts = target.gpu.power_limit;
+  if (target.gpu.bmc_power_limit >= 0) watts = std::min(watts, target.gpu.bmc_power_limit);
+  return watts < 0 ? kNotSupported : Set(milliwatts, watts * 1000);
 }
 NVML_API int nvmlDeviceGetEncoderUtilization(Handle device, unsigned* load, unsigned* period_us) {
   NVML_BEGIN_ON(device, kGpu);
   if (target.gpu.mig_mode || target.gpu.encoder_load < 0) return kNotSupported;
-  Set(period_us, 1'000'000);
+  Set(period_us, 100'000);
   return Set(load, target.gpu.encoder_load);
 }
 NVML_API int nvmlDeviceGetDecoderUtilization(Handle device, unsigned* load, unsigned* period_us) {
   NVML_BEGIN_ON(device, kGpu);
   if (target.gpu.mig_mode || target.gpu.decoder_load < 0) return kNotSupported;
-  Set(period_us, 1'000'000);
+  Set(period_us, 100'000);
   return Set(load, target.gpu.decoder_load);
 }
 NVML_API int nvmlDeviceGetCurrentClocksEventReasons(Handle device, std::uint64_t* reasons) {
   NVML_BEGIN_ON(device, kGpu);
+  if (target.gpu.clock_reasons == 0 && target.gpu.has_idle_clock()) {
+    return Set(reasons, abi::kClocksIdle);
+  }
   return target.gpu.clock_reasons < 0 ? kNotSupported : Set(reasons, target.gpu.clock_reasons);
 }
 NVML_API int nvmlDeviceGetPcieReplayCounter(Handle device, unsigned* count) {

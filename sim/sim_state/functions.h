@@ -34,6 +34,9 @@ inline constexpr auto kFunctions = std::to_array<std::string_view>(
      "nvmlDeviceGetDisplayActive", "nvmlDeviceGetVirtualizationMode",
      "nvmlDeviceGetGridLicensableFeatures_v4", "nvmlDeviceGetMaxClockInfo", "nvmlDeviceGetFanSpeed",
      "nvmlDeviceGetPowerManagementLimit", "nvmlDeviceGetPowerManagementLimitConstraints",
+     "nvmlDeviceGetEnforcedPowerLimit", "nvmlDeviceGetPowerManagementDefaultLimit",
+     // confidential computing
+     "nvmlSystemGetConfComputeSettings", "nvmlSystemGetConfComputeGpusReadyState",
      // processes
      "nvmlDeviceGetComputeRunningProcesses_v2", "nvmlDeviceGetGraphicsRunningProcesses_v2",
      "nvmlDeviceGetMPSComputeRunningProcesses_v2", "nvmlDeviceGetProcessUtilization",

@@ -96,6 +96,7 @@ struct Gpu {
   unsigned compute_major = 0, compute_minor = 0;
   unsigned brand = 0, architecture = 0;
   std::uint64_t memory_mib = 0;
+  std::uint64_t reserved_kib = 0;  // by the driver
 
   // When the GPU is initialised (monotonic clock). Without persistence mode the driver shuts it
   // down when its last client closes.
@@ -125,7 +126,10 @@ struct Gpu {
   Number memory_load = 0, encoder_load = 0, decoder_load = 0;  // percent
   Number sm_clock = -1, memory_clock = -1, memory_temperature = -1, energy = -1;
   Number max_sm_clock = -1, max_memory_clock = -1, fan = -1;
+  Number idle_sm_clock = -1;                          // -1: it keeps sm_clock while it is idle
   Number power_limit = -1, max_power_limit = -1;      // watts
+  Number min_power_limit = -1;                        // -1: a quarter of the maximum
+  Number bmc_power_limit = -1;                        // -1: there is none
   Number power_violation = 0, thermal_violation = 0;  // nanoseconds
   Number load = 0, memory_used_mib = 0, power = 60;   // percent, MiB, watts
   Number nvlinks_down = 0, fabric_health = 0, clock_reasons = 0, unrepairable = 0;
@@ -140,6 +144,8 @@ struct Gpu {
   static constexpr Number kCudaFlipsBit = 1, kCudaHangs = 2, kCudaCrashes = 3,
                           kCudaDoesNotStart = 4;
   Number passed_through = 0;
+  Number confidential = 0, confidential_ready = 0;  // an ordinary GPU is not ready either
+  static constexpr Number kConfidentialOn = 1, kProtectedPcie = 2;
   Number hides_mig_profiles = 0;
   Number persistenced_socket = 1;  // 0: clients cannot ask nvidia-persistenced to let go
   Number instances_open = 0;       // monitoring has the GPU instances open
@@ -150,12 +156,28 @@ struct Gpu {
   Number timeout_ms = 45'000;  // of each call in the state kTimesOut
   Number event_types = 0;      // 0: events are not supported
 
+  // The driver reports the load of its last sample. Times are those of the wall clock.
+  std::uint64_t sample_period_us = 0;  // 0: a new load shows at once
+  std::uint64_t load_since_us = 0;
+  Number earlier_load = 0;  // of the last sample before that time
+
+  std::uint64_t LastSampleAt(std::uint64_t now_us) const {
+    return sample_period_us == 0 ? now_us : now_us - now_us % sample_period_us;
+  }
+  Number SampledLoadAt(std::uint64_t now_us) const {
+    return sample_period_us != 0 && LastSampleAt(now_us) < load_since_us ? earlier_load : load;
+  }
+  void BeforeLoadChanges(std::uint64_t now_us) {
+    earlier_load = SampledLoadAt(now_us);
+    load_since_us = now_us;
+  }
+  bool has_idle_clock() const { return idle_sm_clock >= 0 && load <= 0 && memory_used_mib <= 0; }
   bool has_mig() const { return mig_table.count != 0; }
   bool has_instances() const { return std::ranges::any_of(mig, &MigDevice::exists); }
   Number fabric_state_now() const {
     return fabric_state == 3 && fabric_suspended && has_instances() ? 2 : fabric_state;
   }
-  std::uint64_t reserved_bytes() const { return (memory_mib << 20U) / 128; }  // by the driver
+  std::uint64_t reserved_bytes() const { return reserved_kib << 10U; }
   Number idle_mib() const {
     Number slices = 0;
     for (const MigDevice& each : mig) {
@@ -211,6 +233,8 @@ struct Machine {
   Platform platform = Platform::kNvml;
   char driver_root[64] = {};  // "run/nvidia/driver"; empty: the machine's root
   bool gke = false;           // the driver has the directories of GKE's installer
+  bool usr_local = false;     // the driver is in /usr/local/nvidia, with links to it
+  bool nvlink_disabled = false;
   bool driver_installed = true;
   bool driver_loaded = true;
   unsigned driver_loads = 1;           // a session ends when the driver is loaded again
@@ -228,6 +252,7 @@ struct Machine {
 
   std::array<GpuProcess, kMaxProcesses> processes;
 
+  unsigned call_us[kFunctions.size()] = {};  // how long each function takes without a fault
   unsigned rule_count = 0;
   Rule rules[kMaxRules];
   std::uint64_t event_count = 0;  // of all time; event n is at n % kMaxEvents
@@ -341,6 +366,7 @@ class StateFile {
 Result<os::UniqueFd> LockFile(const std::filesystem::path& path);
 
 std::int64_t MonotonicNs();
+std::uint64_t WallClockUs();
 
 // Copies the text into a field, cut to fit.
 template <std::size_t N>

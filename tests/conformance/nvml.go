@@ -23,7 +23,7 @@ type gpu struct {
 // into a folder of the machine, as containers and GKE's installer do.
 func (n *node) library() string {
 	n.t.Helper()
-	for _, root := range []string{"", "run/nvidia/driver", "home/kubernetes/bin/nvidia"} {
+	for _, root := range []string{"", "run/nvidia/driver", "home/kubernetes/bin/nvidia", "usr/local/nvidia"} {
 		for _, folder := range []string{"usr/lib/x86_64-linux-gnu", "usr/lib/aarch64-linux-gnu",
 			"usr/lib64", "lib64"} {
 			path := filepath.Join(n.driverRoot(), root, folder, "libnvidia-ml.so.1")

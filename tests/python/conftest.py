@@ -38,6 +38,7 @@ class Machine:
     """One folder of ndp-sim."""
 
     program = BIN / "ndp-sim"
+    profiles = ROOT / "sim/profiles"
 
     def __init__(self, folder):
         self.dir = folder

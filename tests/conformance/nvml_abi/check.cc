@@ -80,6 +80,16 @@ struct Header<abi::SramErrors> : Pair<abi::SramErrors, nvmlEccSramErrorStatus_v1
 };
 
 template <>
+struct Header<abi::ConfidentialSettings>
+    : Pair<abi::ConfidentialSettings, nvmlSystemConfComputeSettings_v1_t> {
+  FIELD(version, version);
+  FIELD(environment, environment);
+  FIELD(feature, ccFeature);
+  FIELD(dev_tools, devToolsMode);
+  FIELD(multi_gpu_mode, multiGpuMode);
+};
+
+template <>
 struct Header<abi::LicensedFeature> : Pair<abi::LicensedFeature, nvmlGridLicensableFeature_t> {
   FIELD(code, featureCode);
   FIELD(licensed, featureState);
@@ -310,6 +320,7 @@ NUMBER(abi::kFabricFlagSet, NVML_GPU_FABRIC_HEALTH_MASK_DEGRADED_BW_TRUE);
 NUMBER(abi::kFabricConfigurationGood, NVML_GPU_FABRIC_HEALTH_MASK_INCORRECT_CONFIGURATION_NONE);
 NUMBER(abi::kMemoryV2, nvmlMemory_v2);
 NUMBER(abi::kSramErrorsV1, nvmlEccSramErrorStatus_v1);
+NUMBER(abi::kConfidentialSettingsV1, nvmlSystemConfComputeSettings_v1);
 NUMBER(abi::kVgpuGuest, NVML_GPU_VIRTUALIZATION_MODE_VGPU);
 NUMBER(abi::kBrandGeForce, NVML_BRAND_GEFORCE);
 NUMBER(abi::kBrandTitan, NVML_BRAND_TITAN);
@@ -317,6 +328,7 @@ NUMBER(abi::kBrandGeForceRtx, NVML_BRAND_GEFORCE_RTX);
 NUMBER(abi::kBrandTitanRtx, NVML_BRAND_TITAN_RTX);
 NUMBER(abi::kAddressingAts, NVML_DEVICE_ADDRESSING_MODE_ATS);
 NUMBER(abi::kClocksIdle, nvmlClocksEventReasonGpuIdle);
+NUMBER(abi::kClocksSetting, nvmlClocksEventReasonApplicationsClocksSetting);
 NUMBER(abi::kClocksSoftwareThermal, nvmlClocksEventReasonSwThermalSlowdown);
 NUMBER(abi::kSmClock, NVML_CLOCK_SM);
 NUMBER(abi::kMemoryClock, NVML_CLOCK_MEM);
