@@ -63,6 +63,9 @@ def test_only_broken_machines_have_conditions(node, file):
         assert [each["use"].get("temperatureCelsius", -1) for each in status["gpus"]] == [
             gpu.number("/temperature/gpu_(current_)?temp") for gpu in gpus
         ]
+        assert [each["use"].get("maxClockMHz", -1) for each in status["gpus"]] == [
+            gpu.number("/max_clocks/sm(_clock)?") for gpu in gpus
+        ]
     # The simulator's MIG tables have the real sizes.
     sizes = {int(value) for name, value in status["labels"].items() if re.search(r"/mig-.*\.memory$", name)}
     assert sizes == {size for gpu in gpus for size in gpu.mig_sizes}

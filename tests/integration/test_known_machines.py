@@ -73,6 +73,11 @@ HEALTHY = {
         {"gpus": cards(1, "Quadro RTX 6000", 24576, "7.5", 6, pciId=0x1E3010DE)},
         ["set --load 100 --clock-reasons 104"],
     ),
+    "T4 at its default clock": (
+        "pcie-t4",
+        ["set --load 100 --sm-clock 585 --max-sm-clock 1590 --clock-reasons 2"],
+    ),
+    "H100 with a BMC's limit": ("dgx-h100", ["set --power-limit 700 --max-power-limit 700 --bmc-power-limit 500"]),
     "GB10 without memory of its own": ({"gpus": cards(1, "NVIDIA GB10", 0, "12.1", 10)}, []),
     "GB200 with all flags false": ("gb200", ["set --fabric-health 170"]),
     "guest with one H100 and no fabric": ({"gpus": cards(1, "NVIDIA H100 80GB HBM3", 81559, "9.0", 9)}, []),
@@ -130,7 +135,7 @@ BROKEN = {
         {(0, "UncorrectableEcc")},
     ),
     "row remapping has failed": ("dgx-a100 --gpus 2", ["set --gpu 1 --remap-failure 1"], {(1, "RowRemapFailed")}),
-    "Gen2 under load": ("rtx-pro-6000", ["set --load 100", "set --gpu 1 --pcie-generation 2"], set()),
+    "Gen2 under load": ("rtx-pro-6000", ["set --load 100", "set --gpu 1 --pcie-generation 2"], {(1, "PcieLinkSlow")}),
     "B200 needs a reboot": ("dgx-b200", ["set --recovery-action 2"], on_all(8, "RecoveryAction")),
     "one GPU has failed to start": ("dgx-h100", ["gpu --gpu 7 --remove"], {(None, "GpuMissing")}),
 }

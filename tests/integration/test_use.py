@@ -83,16 +83,16 @@ def test_polls_follow_the_use_and_write_nothing(node):
     plugin = node.start_plugin(f"--agent-dir={node.root}", config={"health": {"polling": {"interval": "100ms"}}})
     eventually(lambda: plugin.conditions() and plugin.get("/readyz")[0] == 200, "it has settled")
     first = use()
-    assert first.keys() == {"loadPercent", "temperatureCelsius", "idleSince"}
+    assert first.keys() == {"loadPercent", "temperatureCelsius", "idleSince", "pcieGeneration", "pcieLanes"}
     node.until_called("nvmlDeviceGetUtilizationRates", 3)
     assert use() == first
+    assert not node.calls().get("nvmlDeviceGetClockInfo"), "only dcgm-exporter's names need it without load"
     before = files()
     node.sim("set --load 50")
     eventually(lambda: "idleSince" not in use(), "it is busy")
     node.sim("set --load 0")
     assert eventually(lambda: use()["idleSince"], "it is idle again") > first["idleSince"]
     assert files() == before and "DCGM" not in plugin.get("/metrics")[1]
-    assert not node.calls().get("nvmlDeviceGetClockInfo"), "only dcgm-exporter's names need it"
 
 
 def test_the_last_xid_has_dcgm_exporters_name(node):

@@ -188,6 +188,133 @@ TEST_F(DegradationTest, AnIdleGpuMayUseFewerLanes) {
   EXPECT_EQ(with(0, "8\n", "8.0 GT/s PCIe\n"), "PcieLinkNarrow");
 }
 
+TEST_F(DegradationTest, APowerLimitIsComparedWithThePeersAndTheMaximum) {
+  struct Row {
+    unsigned watts, most, of_peer;
+    bool desktop;
+    std::string_view reason;
+  };
+  for (const Row& row : {Row{420, 700, 700, false, ""},
+                         {419, 700, 700, false, "PowerLimitLow"},
+                         {210, 700, 210, false, ""},
+                         {209, 700, 209, false, "PowerLimitLow"},
+                         {200, 0, 200, false, ""},
+                         {100, 450, 450, true, ""}}) {
+    probe_.limits = {.power_milliwatts = row.watts * 1000};
+    if (row.most != 0) probe_.limits.max_power_milliwatts = row.most * 1000;
+    context_ = {.peer_power_milliwatts = row.of_peer * 1000, .desktop_card = row.desktop};
+    EXPECT_EQ(After(3), row.reason) << row.watts;
+  }
+}
+
+TEST_F(DegradationTest, ALowPowerLimitIsReadAgainAndOutlastsFailingQueries) {
+  const nvml::SpeedLimits low{.power_milliwatts = 200'000, .max_power_milliwatts = 700'000};
+  probe_.limits = low;
+  EXPECT_EQ(After(1), "");
+  EXPECT_TRUE(gpu_.WantsPeerLimits());
+  probe_.limits = {};
+  EXPECT_EQ(After(1), "");
+  EXPECT_FALSE(gpu_.WantsPeerLimits() || gpu_.WantsOwnLimits());
+  probe_.limits = low;
+  EXPECT_EQ(After(3), "PowerLimitLow");
+  EXPECT_TRUE(gpu_.WantsOwnLimits());
+  EXPECT_FALSE(gpu_.WantsPeerLimits());
+  probe_.limits = {};
+  EXPECT_EQ(After(9), "PowerLimitLow");
+}
+
+TEST_F(DegradationTest, OnlyAGpuOfTheSameModelIsAPeerForPowerAndSpeed) {
+  const inventory::Gpu small{{.name = "NVIDIA L4"}}, large{{.name = "NVIDIA H200"}};
+  const DegradedRecord gen4{.pcie_generation = 4}, gen5{.pcie_generation = 5};
+  const DegradationContext context = WithModelAndPeers(
+      {}, small,
+      {{.gpu = &small, .record = &gen4, .limits = {.power_milliwatts = 72'000}},
+       {.gpu = &large, .record = &gen5, .limits = {.power_milliwatts = 700'000}}});
+  EXPECT_EQ(context.peer_power_milliwatts, 72'000U);
+  EXPECT_EQ(context.peer_pcie_generation, 4U);
+}
+
+TEST_F(DegradationTest, ALowClockCountsOnlyUnderFullLoadAndWithoutAnExplanation) {
+  struct Row {
+    unsigned clock;
+    std::optional<unsigned> load;
+    std::optional<std::uint64_t> reasons;
+    bool vgpu;
+    std::string_view reason;
+  };
+  probe_.limits.max_sm_clock_mhz = 2000;
+  for (const Row& row : {Row{599, 90, 0, false, "ClockLow"},
+                         {599, 100, 0x2, false, "ClockLow"},
+                         {600, 100, 0, false, ""},
+                         {599, 89, 0, false, ""},
+                         {599, std::nullopt, 0, false, ""},
+                         {599, 100, 0x1, false, ""},
+                         {599, 100, 0x4, false, ""},
+                         {599, 100, std::nullopt, false, ""},
+                         {599, 100, 0, true, ""},
+                         {0, 100, 0, false, ""}}) {
+    gpu_ = Degradation();
+    probe_.sample.use.sm_clock_mhz = row.clock;
+    probe_.sample.use.load_percent = row.load;
+    probe_.sample.clock_reasons = row.reasons;
+    probe_.sample.vgpu = row.vgpu;
+    EXPECT_EQ(After(3), row.reason) << row.clock << " MHz at " << row.load.value_or(0);
+  }
+}
+
+TEST_F(DegradationTest, ALowClockOutlastsIdlenessButNotAReset) {
+  probe_.limits.max_sm_clock_mhz = 1980;
+  probe_.sample.clock_reasons = 0;
+  const auto with = [&](unsigned load, std::optional<unsigned> clock) {
+    probe_.sample.use.load_percent = load;
+    probe_.sample.use.sm_clock_mhz = clock;
+    return After(3);
+  };
+  EXPECT_EQ(with(100, 345), "ClockLow");
+  EXPECT_EQ(with(0, std::nullopt), "ClockLow");
+  EXPECT_EQ(with(0, 345), "ClockLow");
+  EXPECT_EQ(with(5, 1980), "");
+  EXPECT_EQ(with(100, 345), "ClockLow");
+  gpu_.OnReset();
+  EXPECT_EQ(After(0), "");
+}
+
+TEST_F(DegradationTest, ALinkIsSlowOnlyUnderFullLoadAndIfItsPortIsFaster) {
+  TempDir dir;
+  dir.Write("port/gpu/max_link_speed", "32.0 GT/s PCIe\n");
+  std::filesystem::create_directories(dir / "sys/bus/pci/devices");
+  std::filesystem::create_symlink(dir / "port/gpu", dir / "sys/bus/pci/devices/0000:01:00.0");
+  const auto with = [&](unsigned load, const std::string& speed, const std::string& port) {
+    dir.Write("port/gpu/current_link_speed", speed + " GT/s PCIe\n");
+    dir.Write("port/max_link_speed", port + " GT/s PCIe\n");
+    probe_.sample.use.load_percent = load;
+    probe_.pcie = inventory::ReadPcieLink(os::HostFs(dir.path()), "0000:01:00.0");
+    return After(3);
+  };
+  EXPECT_EQ(with(100, "2.5", "32.0"), "") << "nothing shows that it could be faster";
+  EXPECT_EQ(with(100, "8.0", "32.0"), "");
+  EXPECT_EQ(with(89, "5.0", "32.0"), "");
+  EXPECT_EQ(with(90, "5.0", "32.0"), "PcieLinkSlow");
+  EXPECT_EQ(gpu_.conditions("GPU-a", {}).at(0).message,
+            "under full load, the PCIe link has generation 2 instead of 3");
+  EXPECT_EQ(with(0, "2.5", "32.0"), "PcieLinkSlow") << "a pause does not repair it";
+  EXPECT_EQ(with(0, "8.0", "32.0"), "");
+  context_.peer_pcie_generation = 5;
+  EXPECT_EQ(with(100, "16.0", "16.0"), "") << "its slot is slower";
+  EXPECT_EQ(with(100, "16.0", "2.5"), "PcieLinkSlow") << "an emulated port proves nothing";
+  context_.desktop_card = true;
+  EXPECT_EQ(with(100, "16.0", "32.0"), "");
+}
+
+TEST_F(DegradationTest, AConfidentialGpuIsBlockedAtOnceUntilItIsKnownToBeReady) {
+  EXPECT_EQ(After(3), "");
+  gpu_.OnSample({.refuses_work = true});
+  EXPECT_TRUE(gpu_.conditions("GPU-a", {}).at(0).blocks);
+  EXPECT_EQ(After(9), "ConfidentialNotReady");
+  gpu_.OnSample({.refuses_work = false});
+  EXPECT_EQ(After(0), "");
+}
+
 // The selftest prints these conditions without a table that would add the step.
 TEST_F(DegradationTest, AConditionHasTheNextStepOfItsReason) {
   const Degradation hot({.findings = {{"ThermalSlowdown", "it is hot"}}});

@@ -28,8 +28,10 @@ BRANDS = {
 MIG_TABLES = {"NVIDIA A100-SXM4-80GB": "a100-80", "NVIDIA H100 80GB HBM3": "h100", "NVIDIA H200": "h200"}
 CLOCK_REASONS = {
     "idle": 0x1,
+    "applications_clocks_setting": 0x2,
     "sw_power_cap": 0x4,
     "hw_slowdown": 0x8,
+    "sync_boost": 0x10,
     "sw_thermal_slowdown": 0x20,
     "hw_thermal_slowdown": 0x40,
     "hw_power_brake_slowdown": 0x80,
@@ -111,6 +113,10 @@ class Gpu:
             "memory-used": self.number("/fb_memory_usage/used") if has_reserved else -1,
             "load": self.number("/utilization/gpu(_util)?"),
             "power": self.number("/(gpu_)?power_readings/(average_)?power_draw"),
+            "power-limit": self.number("/(gpu_)?power_readings/(enforced|current)_power_limit"),
+            "max-power-limit": self.number("/(gpu_)?power_readings/max_power_limit"),
+            "sm-clock": self.number("/clocks/sm(_clock)?"),
+            "max-sm-clock": self.number("/max_clocks/sm(_clock)?"),
             "temperature": self.number("/temperature/gpu_(current_)?temp"),
             "threshold": self.number("/temperature/gpu_(temp_max_threshold|shutdown_temp)"),
             "clock-reasons": sum(
