@@ -78,6 +78,7 @@ Status Clear(Simulation& simulation, std::optional<unsigned> slot) {
       if (gpu.remap_failure > 0) gpu.remap_failure = 0;
       if (gpu.temperature > 0) gpu.temperature = 34;
       gpu.compute_mode = 0;
+      gpu.cuda_faults = {};
       gpu.mig_monitor = true;
       if (gpu.fabric_state != 0) gpu.fabric_state = 3;
       gpu.fabric_status = 0;

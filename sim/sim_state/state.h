@@ -17,6 +17,7 @@
 
 #include "base/result.h"
 #include "os/unique_fd.h"
+#include "sim_state/cuda_faults.h"
 #include "sim_state/functions.h"
 
 namespace ndp::sim {
@@ -116,6 +117,8 @@ struct Gpu {
   bool fabric_suspended = false;
   unsigned fabric_clique = 0;
   char fabric_cluster[16] = {};
+
+  CudaFaults cuda_faults;
 
   // What `ndp-sim set` sets. -1: the driver answers NOT_SUPPORTED.
   using Number = std::int64_t;
