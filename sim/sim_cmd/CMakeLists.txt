@@ -1,5 +1,5 @@
 ndp_library(NAME sim_cmd
-  SRCS demo.cc kubelet_commands.cc machine_commands.cc nvidia_smi.cc
+  SRCS cuda_command.cc demo.cc kubelet_commands.cc machine_commands.cc nvidia_smi.cc
   HDRS commands.h kubelet_directory.h
   DEPS base os doc sim_state sim_machine sim_kubelet
   LINK ndp_proto ndp_grpc)

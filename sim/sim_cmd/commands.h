@@ -44,6 +44,9 @@ struct SimOptions {
   bool hang = false, missing = false, ok = false;
   // set
   std::vector<std::optional<std::int64_t>> settings;
+  // cuda
+  CudaFaults cuda;
+  std::string multiprocessor, instruction;
   // process
   GpuProcess process;
   // mig
@@ -72,6 +75,7 @@ Status LogMessage(const SimOptions& options);
 Status ChangeGpu(const SimOptions& options);
 Status ChangeFunction(const SimOptions& options);
 Status Set(const SimOptions& options);
+Status SetCudaFaults(const SimOptions& options);
 Status ChangeProcess(const SimOptions& options);
 Status ResetGpu(const SimOptions& options);
 Status ClearFaults(const SimOptions& options);

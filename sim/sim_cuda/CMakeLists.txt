@@ -1,5 +1,5 @@
 # The simulated libcuda, built like sim_nvml.
-add_library(sim_cuda SHARED cuda_api.cc devices.cc ptx.cc
+add_library(sim_cuda SHARED cuda_api.cc device_memory.cc device_model.cc devices.cc ptx.cc stand_ins.cc trace.cc
   ${CMAKE_SOURCE_DIR}/sim/sim_state/state.cc ${CMAKE_SOURCE_DIR}/src/lib/base/result.cc)
 target_include_directories(sim_cuda PRIVATE ${CMAKE_SOURCE_DIR}/sim ${CMAKE_SOURCE_DIR}/src/lib ${CMAKE_SOURCE_DIR}/src/gpu)
 target_compile_options(sim_cuda PRIVATE $<TARGET_PROPERTY:sim_nvml,COMPILE_OPTIONS>)

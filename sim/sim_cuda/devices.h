@@ -1,6 +1,7 @@
 // The devices that CUDA would see in this process: those whose device nodes it has.
 #pragma once
 
+#include <filesystem>
 #include <memory>
 #include <string>
 #include <vector>
@@ -20,6 +21,7 @@ class CudaMachine {
   static std::unique_ptr<CudaMachine> Find();
 
   const Machine& machine() const { return state_->machine(); }
+  std::filesystem::path root() const { return state_->root(); }
   bool HasNode(const std::string& path, unsigned minor) const;
   bool HasUvmError() const;
   // Also follows CUDA_VISIBLE_DEVICES, if that has UUIDs.
