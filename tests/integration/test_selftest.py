@@ -76,12 +76,13 @@ def test_a_bad_gpu_fails_alone(node):
     node.sim("gpu --gpu 5 --state lost")
     checks = selftest(node, status=1)
     assert checks["GPU 0 kernel"].startswith("failed: wrong result: number 16506 is")
+    assert "GPU 0 memory" not in checks
     assert checks["GPU 1 kernel"].startswith("failed: cuLaunchKernel has crashed with signal 6")
     assert checks["GPU 2"].startswith("failed") and "remap" in checks["GPU 2"] and "GPU 2 kernel" not in checks
     assert checks["GPU 3 kernel"].startswith("failed") and "compute mode" in checks["GPU 3 kernel"]
     assert checks["GPU 4 kernel"].startswith("failed: pods would not get it: /dev/nvidia4 is missing")
     assert checks["GPU 5"].startswith("failed") and "GPU is lost" in checks["GPU 5"]
-    assert results(checks, "GPU 6") == results(checks, "GPU 7") == ["passed", "passed"]
+    assert results(checks, "GPU 6") == results(checks, "GPU 7") == ["passed"] * 5
 
 
 def test_a_laptop_gets_a_true_verdict(node):
@@ -352,6 +353,13 @@ def test_a_broken_nvidia_uvm_fails_a_free_gpu_and_is_a_warning_on_a_busy_one(nod
     assert "rmmod nvidia_uvm" in checks["GPU 0 kernel"] and "rmmod nvidia_uvm" in checks["GPU 1"]
 
 
+def test_error_3_of_cuinit_leads_to_the_option_of_nvidia_uvm(node):
+    node.up("pcie-t4", "--gpus", "1")
+    node.sim("cuda --gpu 0 --not-initialized")
+    kernel = selftest(node, status=1)["GPU 0 kernel"]
+    assert kernel.startswith("failed: cuInit: CUDA_ERROR_NOT_INITIALIZED (3)") and "uvm_disable_hmm=1" in kernel
+
+
 def test_the_manual_shows_what_it_prints(node):
     def printed(*args):
         return start(node, *args).communicate(timeout=10 * LIMIT_S)[0].replace(str(node.root), "")
@@ -361,6 +369,7 @@ def test_the_manual_shows_what_it_prints(node):
     if can_mount():
         node.sim("set --gpu 1 --memory-used 61440")
         node.sim("set --gpu 2 --pcie-lanes 4")
+        node.sim("cuda --gpu 2 --copy-speed 21.3")
         check_sample("docs/selftest.md", "sudo ndp selftest", printed())
         check_sample("docs/selftest.md", "--logs", in_pod(node, ["nvidia0"])[1])
 
@@ -413,6 +422,7 @@ def test_a_change_resets_and_restores_one_gpu(node, profile, devices):
     before = mig(node)
     checks = selftest(node, "--change=1")
     assert "skipped" not in results(checks, "GPU"), checks
+    assert not results(checks, "memory")
     assert "still wrong" not in checks["GPU 1 reset"] and results(checks, "kernel")
     if profile != "pcie-t4":
         # The simulator gives other UUIDs to the devices that it has made itself.

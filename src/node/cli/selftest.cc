@@ -88,8 +88,9 @@ int WriteObserverReport(const std::string& name, selftest::SelftestOptions optio
 int RunSelftest(const std::string& name, const std::vector<std::string>& args) {
   Arguments arguments(
       name,
-      "Checks the driver, allocates each GPU through a temporary plugin, and runs a small "
-      "CUDA kernel on each free one. Only --change changes anything. Exit status: "
+      "Checks the driver, allocates each GPU through a temporary plugin, and tests the "
+      "arithmetic, memory and PCIe copies of each free one. Only --change changes anything. Exit "
+      "status: "
       "0 passed, 1 failed, 3 no kernel has run.");
   arguments.Examples({{"ndp selftest", "test the free GPUs of a node, or the GPUs of a pod"},
                       {"ndp selftest --even-if-used 0", "test a GPU that drives your desktop"},

@@ -1,9 +1,11 @@
 #include "selftest/checklist.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
 #include <iterator>
 #include <span>
 #include <utility>
@@ -21,6 +23,8 @@ namespace {
 // In the order of Outcome.
 constexpr std::string_view kOutcomeWords[] = {"failed", "passed", "skipped", "planned", "warning"};
 constexpr std::string_view kOutcomeColours[] = {kRed, kGreen, kYellow, kYellow, kYellow};
+
+constexpr std::array kNotTested = {"NVLinks", "copies between GPUs", "cooling"};
 
 // The reader may have gone, and a GPU must be restored in spite of that. fmt::print would throw.
 void Show(std::FILE* to, const std::string& text) {
@@ -62,11 +66,13 @@ std::string JoinedName(std::span<const CheckResult> checks) {
 doc::Value CheckToDoc(const CheckResult& check) {
   const bool warns = check.outcome == Outcome::kWarning;
   const Outcome outcome = warns ? Outcome::kPassed : check.outcome;
-  return doc::MapOf({{"name", check.name},
-                     {"result", kOutcomeWords[std::to_underlying(outcome)]},
-                     {"warning", warns},
-                     {"message", check.message},
-                     {"nextStep", check.next_step}});
+  doc::Value value = doc::MapOf({{"name", check.name},
+                                 {"result", kOutcomeWords[std::to_underlying(outcome)]},
+                                 {"warning", warns},
+                                 {"message", check.message},
+                                 {"nextStep", check.next_step}});
+  if (!check.figures.is_null()) value.Set("figures", check.figures);
+  return value;
 }
 
 CheckResult CheckFromDoc(const doc::Value& value) {
@@ -74,7 +80,8 @@ CheckResult CheckFromDoc(const doc::Value& value) {
   Outcome outcome = Outcome::kFailed;
   if (word != std::end(kOutcomeWords)) outcome = static_cast<Outcome>(word - kOutcomeWords);
   if (value.At("warning").AsBool() == true) outcome = Outcome::kWarning;
-  return {outcome, value.TextAt("name"), value.TextAt("message"), value.TextAt("nextStep")};
+  return {outcome, value.TextAt("name"), value.TextAt("message"), value.TextAt("nextStep"),
+          value.At("figures")};
 }
 
 void Checklist::Begin(const std::string& name) {
@@ -156,17 +163,20 @@ int Checklist::Finish() {
   }
   const auto warnings = count(Outcome::kWarning);
   if (warnings > 0) summary += fmt::format("; {} warning{}", warnings, warnings == 1 ? "" : "s");
+  if (passed > 0) Show(lines(), fmt::format("\nNot tested: {}.", fmt::join(kNotTested, ", ")));
   Show(lines(), fmt::format("\nselftest {}{}: {}\n", result, extent, summary));
   if (json_) {
     doc::Value checks = doc::Value::List();
     for (const CheckResult& check : checks_) checks.Append(CheckToDoc(check));
-    const doc::Value document = doc::MapOf({{"result", result},
-                                            {"summary", summary},
-                                            {"kernelsPassed", passed},
-                                            {"kernelsSkipped", skipped},
-                                            {"warnings", warnings},
-                                            {"version", args::VersionText()},
-                                            {"checks", checks}});
+    const doc::Value document =
+        doc::MapOf({{"result", result},
+                    {"summary", summary},
+                    {"kernelsPassed", passed},
+                    {"kernelsSkipped", skipped},
+                    {"warnings", warnings},
+                    {"notTested", std::vector<doc::Value>(kNotTested.begin(), kNotTested.end())},
+                    {"version", args::VersionText()},
+                    {"checks", checks}});
     Show(stdout, doc::ToJson(document, 2) + "\n");
   }
   return exit_status;

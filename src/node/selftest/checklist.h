@@ -18,6 +18,7 @@ struct CheckResult {
   std::string name;  // "GPU 3 kernel"
   std::string message;
   std::string next_step = {};
+  doc::Value figures = {};  // what an active check has measured, for JSON; otherwise null
 };
 
 doc::Value CheckToDoc(const CheckResult& check);

@@ -89,13 +89,23 @@ void CheckTemporaryPlugin(const report::NodeReport& node, Checklist& list) {
   AddConditions(relevant, list);
 }
 
-void CheckDegraded(const SelftestOptions& options, const std::vector<FoundGpu>& gpus,
-                   Checklist& list) {
+void CheckHealthAgain(const SelftestOptions& options, const std::vector<FoundGpu>& gpus,
+                      Checklist& list) {
   list.Begin("health polls");
-  const Result<report::NodeReport> node = PollGpus(options, gpus);
-  if (node.ok()) return AddConditions(*node, list);
-  if (Interrupted()) return;
-  list.Add({Outcome::kFailed, "health polls", node.error().message(), kKernelLogStep});
+  const Result<PolledGpus> polled = PollGpus(options, gpus);
+  if (!polled.ok()) {
+    if (Interrupted()) return;
+    list.Add({Outcome::kFailed, "health polls", polled.error().message(), kKernelLogStep});
+    return;
+  }
+  // The active checks can bring a fault to light, such as a row of memory that must be remapped.
+  for (CheckResult each : polled->health) {
+    if (each.outcome == Outcome::kPassed || list.HasSaid(each.name, each.message, each.outcome))
+      continue;
+    each.name += " health";
+    list.Add(std::move(each));
+  }
+  AddConditions(polled->degraded, list);
 }
 
 }  // namespace ndp::selftest

@@ -20,8 +20,8 @@ void CheckNodePlugin(const SelftestOptions& options, const std::vector<FoundGpu>
 // Of the temporary plugin: only those about the driver, its events and missing GPUs.
 void CheckTemporaryPlugin(const report::NodeReport& node, Checklist& list);
 
-// Polls the GPUs, so it needs no plugin.
-void CheckDegraded(const SelftestOptions& options, const std::vector<FoundGpu>& gpus,
-                   Checklist& list);
+// Polls the GPUs for new faults and for degradation, so it needs no plugin.
+void CheckHealthAgain(const SelftestOptions& options, const std::vector<FoundGpu>& gpus,
+                      Checklist& list);
 
 }  // namespace ndp::selftest

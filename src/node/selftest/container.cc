@@ -27,7 +27,6 @@
 #include "os/host_fs.h"
 #include "selftest/child.h"
 #include "selftest/driver_checks.h"
-#include "selftest/kernel.h"
 
 namespace ndp::selftest {
 namespace {
@@ -170,29 +169,6 @@ Status LinkLibraries(const fs::path& directory, const std::string& uuid,
   return {};
 }
 
-// `prepare` runs in the child. `alone`: CUDA must see no other device. `timeout_step` is the advice
-// if a CUDA call does not return.
-CheckResult ExecKernel(const SelftestOptions& options, const char* program, const std::string& uuid,
-                       bool alone, const std::function<Status()>& prepare,
-                       const char* timeout_step = kKernelLogStep) {
-  const auto result = AskChild(options.limit, [&] {
-    BeginStep("the setup of the container");
-    Status started = prepare();
-    if (started.ok()) {
-      SetVariable("CUDA_CACHE_DISABLE", "1");  // it would write below $HOME
-      execl(program, "ndp", kKernelCommand, uuid.c_str(), alone ? "alone" : "", nullptr);
-      started = ErrnoError(errno, "start the program");
-    }
-    SendValue(CheckToDoc({Outcome::kFailed, "",
-                          "a container would not start: " + started.error().message(),
-                          "check the driver's files and device nodes with `ndp doctor`"}));
-  });
-  if (result.ok()) return CheckFromDoc(*result);
-  if (Interrupted()) return {Outcome::kSkipped, "", result.error().message()};
-  return {Outcome::kFailed, "", result.error().message(),
-          result.error().code() == Code::kDeadlineExceeded ? timeout_step : kKernelLogStep};
-}
-
 }  // namespace
 
 Status TryNamespace(const SelftestOptions& options, const fs::path& scratch) {
@@ -204,33 +180,32 @@ Status TryNamespace(const SelftestOptions& options, const fs::path& scratch) {
   return refusal.Text().empty() ? Status() : Error(Code::kPermissionDenied, refusal.Text());
 }
 
-CheckResult RunKernelInContainer(const SelftestOptions& options, const fs::path& scratch,
-                                 const std::string& uuid, const DeviceAnswer& answer) {
-  return ExecKernel(options, kProgramInContainer, uuid, /*alone=*/true,
-                    [&] { return EnterContainer(options, scratch / "root", answer); });
+ProgramSetup SetupInContainer(const SelftestOptions& options, const fs::path& scratch,
+                              const std::string& uuid, const DeviceAnswer& answer) {
+  const auto enter = [=] { return EnterContainer(options, scratch / "root", answer); };
+  return {kProgramInContainer, uuid, /*alone=*/true, "in a container", enter, kKernelLogStep};
 }
 
-CheckResult RunKernelWithoutNamespace(const SelftestOptions& options, const fs::path& scratch,
-                                      const std::string& uuid, const DeviceAnswer& answer) {
-  return ExecKernel(options, kOwnProgram, uuid, /*alone=*/true,
-                    [&] { return LinkLibraries(scratch / "libraries", uuid, answer); });
+ProgramSetup SetupWithoutNamespace(const fs::path& scratch, const std::string& uuid,
+                                   const DeviceAnswer& answer) {
+  const auto link = [=] { return LinkLibraries(scratch / "libraries", uuid, answer); };
+  return {kOwnProgram, uuid, /*alone=*/true, "without a container", link, kKernelLogStep};
 }
 
-CheckResult RunKernelHere(const SelftestOptions& options, const std::string& uuid, bool has_mig) {
-  const auto select_device = [&] {
+ProgramSetup SetupInThisPod(const std::string& uuid, bool has_mig) {
+  const auto select_device = [=] {
     // A device that the pod hides from CUDA stays hidden, because it may be that of another pod.
     const bool visible = config::ProcessEnv("CUDA_VISIBLE_DEVICES").value_or(uuid).contains(uuid);
     if (has_mig && visible && !uuid.empty()) SetVariable("CUDA_VISIBLE_DEVICES", uuid);
     return Status();
   };
   const bool uses_mps = config::ProcessEnv("CUDA_MPS_PIPE_DIRECTORY").has_value();
-  return ExecKernel(options, kOwnProgram, uuid, /*alone=*/false, select_device,
-                    uses_mps ? kMpsTimeoutStep : kKernelLogStep);
+  const char* timeout_step = uses_mps ? kMpsTimeoutStep : kKernelLogStep;
+  return {kOwnProgram, uuid, /*alone=*/false, "in this pod", select_device, timeout_step};
 }
 
-CheckResult RunKernelOnNode(const SelftestOptions& options, const std::string& uuid) {
-  return ExecKernel(options, kOwnProgram, uuid, /*alone=*/false, [&] {
-    const os::HostFs files(options.common.driver_root_ctr_path);
+ProgramSetup SetupOnNode(const SelftestOptions& options, const std::string& uuid) {
+  const auto find_cuda = [files = os::HostFs(options.common.driver_root_ctr_path)] {
     const nvml::DriverRoot root(files);
     SetVariables({});
     // Without it, the loader's own search decides.
@@ -238,7 +213,8 @@ CheckResult RunKernelOnNode(const SelftestOptions& options, const std::string& u
       SetVariable("LD_LIBRARY_PATH", files.Path(*cuda).parent_path());
     }
     return Status();
-  });
+  };
+  return {kOwnProgram, uuid, /*alone=*/false, "without a container", find_cuda, kKernelLogStep};
 }
 
 }  // namespace ndp::selftest

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <functional>
 #include <utility>
+#include <variant>
 
 #include "base/path.h"
 #include "base/text.h"
@@ -14,20 +15,57 @@
 #include "selftest/conditions.h"
 #include "selftest/container.h"
 #include "selftest/gpu_use.h"
+#include "selftest/memory_limit.h"
 #include "selftest/plugin_client.h"
+#include "selftest/plugin_fence.h"
 
 namespace ndp::selftest {
 namespace {
 
-// Calls `check` with the UUID of the GPU, or of each of its MIG devices.
-void ForEachDevice(const std::vector<FoundGpu>& gpus, Checklist& list,
-                   const std::function<CheckResult(const FoundGpu&, const std::string&)>& check) {
+// How the program gets a device, or the result of its kernel if that must not run.
+using Access = std::variant<ProgramSetup, CheckResult>;
+using FindAccess = std::function<Access(const FoundGpu& gpu, const std::string& uuid)>;
+
+// All but the fence.
+ActiveFacts FactsOf(const SelftestOptions& options, const FoundGpu& gpu) {
+  return {.index = gpu.index,
+          .traits = gpu.traits,
+          .is_mig_device = gpu.mig_on,
+          .shares_memory = gpu.memory.shared,
+          .may_have_process = gpu.IsCalled(options.even_if_used),
+          .in_pod = options.in_pod,
+          .plugin_runs = !options.in_pod && PluginMayRun(options),
+          .host_bytes_left = MemoryBelowLimit(os::HostFs())};
+}
+
+// Waits for a new fence to reach its age, if that lets the checks take more.
+void AwaitFence(const SelftestOptions& options, const FoundGpu& gpu, Checklist& list) {
+  ActiveFacts facts = FactsOf(options, gpu);
+  const Extent without_fence = PlanActiveChecks(facts).extent;
+  facts.is_fenced = true;
+  if (PlanActiveChecks(facts).extent == without_fence) return;
+  const Duration wait = AskTimeUntilFenced(options, gpu.uuid).value_or(Duration());
+  if (wait == Duration()) return;
+  list.Begin(gpu.name() + ": waiting for pods that were admitted before its fence");
+  (void)WaitUntil([] { return false; }, wait, "");
+}
+
+ActivePlan PlanFor(const SelftestOptions& options, const FoundGpu& gpu) {
+  if (!options.change.empty()) return {};  // that tests a reset and MIG, with many kernels
+  ActiveFacts facts = FactsOf(options, gpu);
+  facts.is_fenced = facts.plugin_runs && AskTimeUntilFenced(options, gpu.uuid) == Duration();
+  return PlanActiveChecks(facts);
+}
+
+// Tests each GPU, or each of its MIG devices. One at a time, because GPUs can share a PCIe link.
+void ForEachDevice(const SelftestOptions& options, const std::vector<FoundGpu>& gpus,
+                   Checklist& list, const FindAccess& find_access) {
   for (const FoundGpu& gpu : gpus) {
     std::vector<std::pair<std::string, std::string>> devices;  // name and UUID
-    if (!gpu.mig_on) devices.emplace_back(gpu.name() + " kernel", gpu.uuid);
+    if (!gpu.mig_on) devices.emplace_back(gpu.name(), gpu.uuid);
     for (const FoundMigDevice& mig : gpu.mig_devices) {
       const std::string profile = mig.profile.empty() ? "" : " (" + mig.profile + ")";
-      devices.emplace_back(fmt::format("{} MIG {}{} kernel", gpu.name(), devices.size(), profile),
+      devices.emplace_back(fmt::format("{} MIG {}{}", gpu.name(), devices.size(), profile),
                            mig.uuid);
     }
     if (devices.empty()) {
@@ -37,12 +75,19 @@ void ForEachDevice(const std::vector<FoundGpu>& gpus, Checklist& list,
            "if `nvidia-smi -L` on the node lists MIG devices, run the selftest as root on the "
            "node, or in a pod that requests one; otherwise give the GPU a MIG layout"});
     }
+    if (!devices.empty()) AwaitFence(options, gpu, list);
     for (const auto& [name, uuid] : devices) {
       if (Interrupted()) return;
-      list.Begin(name);
-      CheckResult result = check(gpu, uuid);
-      result.name = name;
-      list.AddKernel(std::move(result));
+      list.Begin(name + " kernel");
+      // The plan comes first: a pod from before its fence must show in the search for users.
+      const ActivePlan plan = PlanFor(options, gpu);
+      Access access = find_access(gpu, uuid);
+      if (auto* result = std::get_if<CheckResult>(&access)) {
+        result->name = name + " kernel";
+        list.AddKernel(std::move(*result));
+      } else {
+        RunDeviceProgram(options, name, std::get<ProgramSetup>(access), plan, list);
+      }
     }
   }
 }
@@ -85,9 +130,15 @@ bool MayBeOfOtherPods(const FoundMachine& machine) {
   return !has_one || config::ProcessEnv("NDP_GPU_REQUESTED") != "true";
 }
 
-// Tegra may have a GPU without NVML.
+// Tegra and WSL may have a GPU without NVML.
 std::vector<FoundGpu> GpusOrOne(const FoundMachine& machine) {
-  return machine.gpus.empty() ? std::vector<FoundGpu>(1) : machine.gpus;
+  std::vector<FoundGpu> gpus = machine.gpus.empty() ? std::vector<FoundGpu>(1) : machine.gpus;
+  for (FoundGpu& gpu : gpus) {
+    // Windows always uses some of the memory, so that shows no user.
+    gpu.memory.shared |= machine.platform != "nvml";
+    gpu.traits.is_on_wsl = machine.platform == "wsl";
+  }
+  return gpus;
 }
 
 // It is not known whether CUDA and NVML give an integrated GPU the same UUID.
@@ -120,7 +171,7 @@ void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
   if (std::ranges::any_of(*answers, [](const auto& each) { return each.second.healthy; })) {
     list.Add({Outcome::kPassed, "plugin", "it lists, prefers and allocates " + Join(offers, ", ")});
   } else {
-    list.Add({Outcome::kSkipped, "plugin", "it has no Healthy device to request"});
+    list.Add({Outcome::kSkipped, "plugin", "it has no allocatable device to request"});
   }
 
   const Status contained = TryNamespace(options, plugin.directory());
@@ -130,11 +181,11 @@ void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
          "kernels run without a mount namespace: " + contained.error().message(),
          "run the selftest as root, to see whether the allocation has all that a container needs"});
   }
-  ForEachDevice(gpus, list, [&](const FoundGpu& gpu, const std::string& uuid) -> CheckResult {
+  ForEachDevice(options, gpus, list, [&](const FoundGpu& gpu, const std::string& uuid) -> Access {
     const auto found = answers->find(uuid);
     if (found == answers->end() || !found->second.healthy) return WhyWithheld(options, *node, gpu);
     if (!found->second.error.empty())
-      return {Outcome::kFailed, "", found->second.error, kDoctorStep};
+      return CheckResult{Outcome::kFailed, "", found->second.error, kDoctorStep};
     if (auto fault = FindKnownFault(options, gpu)) return *std::move(fault);
     // As late as possible, because a pod can come at any time.
     if (auto user = FindUser(options, gpu)) {
@@ -142,44 +193,31 @@ void CheckDevices(const SelftestOptions& options, TemporaryPlugin& plugin,
       return *std::move(user);
     }
     const DeviceAnswer answer = WithOwnLinks(found->second, plugin);
-    CheckResult result = contained.ok()
-                             ? RunKernelInContainer(options, plugin.directory(), uuid, answer)
-                             : RunKernelWithoutNamespace(options, plugin.directory(), uuid, answer);
-    if (result.outcome == Outcome::kPassed) {
-      result.message += contained.ok() ? ", in a container" : ", without a container";
-    }
-    return result;
+    return contained.ok() ? SetupInContainer(options, plugin.directory(), uuid, answer)
+                          : SetupWithoutNamespace(plugin.directory(), uuid, answer);
   });
 }
 
 void CheckOwnDevices(const SelftestOptions& options, const FoundMachine& machine, Checklist& list) {
   const bool has_mig = std::ranges::any_of(machine.gpus, &FoundGpu::mig_on);
-  ForEachDevice(
-      GpusOrOne(machine), list, [&](const FoundGpu&, const std::string& uuid) -> CheckResult {
-        if (MayBeOfOtherPods(machine)) {
-          return {
-              Outcome::kSkipped, "",
-              "this pod sees it through NVIDIA_VISIBLE_DEVICES=all, so another pod may hold it",
-              "request one GPU in resources.limits; if the pod does, set NDP_GPU_REQUESTED=true"};
-        }
-        CheckResult result = RunKernelHere(options, UuidForCuda(machine, uuid), has_mig);
-        if (result.outcome == Outcome::kPassed) result.message += ", in this pod";
-        return result;
-      });
+  const auto find_access = [&](const FoundGpu&, const std::string& uuid) -> Access {
+    if (!MayBeOfOtherPods(machine)) return SetupInThisPod(UuidForCuda(machine, uuid), has_mig);
+    return CheckResult{
+        Outcome::kSkipped, "",
+        "this pod sees it through NVIDIA_VISIBLE_DEVICES=all, so another pod may hold it",
+        "request one GPU in resources.limits; if the pod does, set NDP_GPU_REQUESTED=true"};
+  };
+  ForEachDevice(options, GpusOrOne(machine), list, find_access);
 }
 
 void CheckWithoutContainer(const SelftestOptions& options, const FoundMachine& machine,
                            Checklist& list) {
-  ForEachDevice(GpusOrOne(machine), list,
-                [&](FoundGpu gpu, const std::string& uuid) -> CheckResult {
-                  // Windows always uses some of the memory, so that shows no user.
-                  if (machine.platform == "wsl") gpu.memory.shared = true;
-                  if (auto fault = FindKnownFault(options, gpu)) return *std::move(fault);
-                  if (auto user = FindUser(options, gpu)) return *std::move(user);
-                  CheckResult result = RunKernelOnNode(options, UuidForCuda(machine, uuid));
-                  if (result.outcome == Outcome::kPassed) result.message += ", without a container";
-                  return result;
-                });
+  const auto find_access = [&](const FoundGpu& gpu, const std::string& uuid) -> Access {
+    if (auto fault = FindKnownFault(options, gpu)) return *std::move(fault);
+    if (auto user = FindUser(options, gpu)) return *std::move(user);
+    return SetupOnNode(options, UuidForCuda(machine, uuid));
+  };
+  ForEachDevice(options, GpusOrOne(machine), list, find_access);
 }
 
 }  // namespace ndp::selftest

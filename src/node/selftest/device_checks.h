@@ -1,4 +1,5 @@
-// For each GPU or MIG device: gets it from the plugin, and runs the kernel on it.
+// For each GPU or MIG device: gets it from the plugin, and runs the kernel and the active checks on
+// it.
 #pragma once
 
 #include <vector>

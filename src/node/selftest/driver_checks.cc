@@ -27,7 +27,8 @@ namespace {
 constexpr char kReportStep[] =
     "this driver's response is unexpected; please report that, with this output";
 
-struct FoundFormat {
+struct FoundFormat : ActiveFormat {
+  using ActiveFormat::Fields;
   static void Fields(auto& io, doc::Is<FoundMigDevice> auto& mig) {
     io("uuid", mig.uuid);
     io("profile", mig.profile);
@@ -47,6 +48,7 @@ struct FoundFormat {
     io("migPending", gpu.mig_pending);
     io("migDevices", gpu.mig_devices);
     io("memory", gpu.memory);
+    io("traits", gpu.traits);
     io("migInstances", gpu.mig_instances);
     io("migObstacle", gpu.mig_obstacle);
   }
@@ -173,14 +175,8 @@ Status CheckAnswers(nvml::Driver& driver, const inventory::Gpu& gpu, inventory::
   return CheckEvents(driver, gpu.pci_bus_id);
 }
 
-CheckResult CheckGpu(nvml::Driver& driver, const inventory::Gpu& gpu,
-                     const inventory::MachineState& machine, bool in_pod) {
-  if (const Status answers = CheckAnswers(driver, gpu, machine.platform); !answers.ok()) {
-    return {Outcome::kFailed, "", answers.error().message(),
-            answers.error().code() == Code::kUnsupported ? kReportStep : kKernelLogStep};
-  }
-  BeginStep("the query of its health");
-  const health::ProbeResult probe = health::Probe(driver, gpu.pci_bus_id);
+CheckResult JudgeHealth(const health::ProbeResult& probe, const inventory::Gpu& gpu,
+                        const inventory::MachineState& machine, bool in_pod) {
   // As for the plugin: other kinds of driver lack many queries, and WSL says "unknown error" then.
   const bool is_usual = machine.platform == inventory::Platform::kNvml && !probe.sample.vgpu;
   const health::Judgement judged =
@@ -218,6 +214,35 @@ CheckResult CheckGpu(nvml::Driver& driver, const inventory::Gpu& gpu,
   return {next_step.empty() ? Outcome::kPassed : Outcome::kWarning, "", message, next_step};
 }
 
+GpuTraits ReadTraits(nvml::Driver& driver, const inventory::Gpu& gpu,
+                     const nvml::HealthSample& sample, const os::HostFs& host) {
+  BeginStep("the query of its display and its link");
+  const bool is_guest = sample.vgpu || HasHypervisor(host);
+  return {.has_display = driver.DisplayActive(gpu.pci_bus_id) == true,
+          .is_exclusive =
+              !gpu.mig_enabled() &&
+              sample.compute_mode == std::to_underlying(nvml::ComputeMode::kExclusiveProcess),
+          .is_vgpu = sample.vgpu,
+          .link = ReadLinkRates(host, gpu.pci_bus_id, is_guest)};
+}
+
+// Also sets the traits of `found`.
+CheckResult CheckGpu(const SelftestOptions& options, nvml::Driver& driver,
+                     const inventory::Gpu& gpu, const inventory::MachineState& machine,
+                     FoundGpu& found) {
+  if (const Status answers = CheckAnswers(driver, gpu, machine.platform); !answers.ok()) {
+    return {Outcome::kFailed, "", answers.error().message(),
+            answers.error().code() == Code::kUnsupported ? kReportStep : kKernelLogStep};
+  }
+  BeginStep("the query of its health");
+  const health::ProbeResult probe = health::Probe(driver, gpu.pci_bus_id);
+  CheckResult result = JudgeHealth(probe, gpu, machine, options.in_pod);
+  if (result.outcome != Outcome::kFailed) {
+    found.traits = ReadTraits(driver, gpu, probe.sample, os::HostFs(options.common.host_root));
+  }
+  return result;
+}
+
 // Sends what the driver says of itself. Then, for each GPU from `first` on, its index and its
 // result.
 void ExamineGpus(const SelftestOptions& options, unsigned first) {
@@ -248,10 +273,11 @@ void ExamineGpus(const SelftestOptions& options, unsigned first) {
       // On Tegra and WSL, a pod has all GPUs, and other device nodes.
       const bool has_own_node = machine.platform == inventory::Platform::kNvml;
       if (options.in_pod && has_own_node && !PodHas(gpu.device_nodes)) continue;
-      SendValue(doc::MapOf(
-          {{"check", CheckToDoc(CheckGpu(**driver, gpu, machine, options.in_pod))},
-           {"gpu", doc::Write(FoundFormat(), Describe(gpu, machine.platform, options.in_pod))},
-           {"platform", inventory::PlatformName(machine.platform)}}));
+      FoundGpu found = Describe(gpu, machine.platform, options.in_pod);
+      const CheckResult check = CheckGpu(options, **driver, gpu, machine, found);
+      SendValue(doc::MapOf({{"check", CheckToDoc(check)},
+                            {"gpu", doc::Write(FoundFormat(), found)},
+                            {"platform", inventory::PlatformName(machine.platform)}}));
     }
   }
   SendValue(doc::MapOf({{"index", *count}}));
@@ -385,30 +411,44 @@ std::optional<FoundMachine> CheckDriver(const SelftestOptions& options, Checklis
   return machine;
 }
 
-Result<report::NodeReport> PollGpus(const SelftestOptions& options,
-                                    const std::vector<FoundGpu>& gpus) {
+Result<PolledGpus> PollGpus(const SelftestOptions& options, const std::vector<FoundGpu>& gpus) {
   const auto poll = [&]() -> Result<doc::Value> {
     DriverSession session(options);
     NDP_TRY(const std::shared_ptr<nvml::Driver> driver, session.Open());
     std::vector<nvml::Reply<nvml::Gpu>> scan;
+    doc::Value checks = doc::Value::List();
     for (const FoundGpu& gpu : gpus) {
       BeginStep("the scan of " + gpu.name());
-      scan.push_back(driver->ReadGpu(gpu.index));
+      const auto& read = scan.emplace_back(driver->ReadGpu(gpu.index));
+      if (read) continue;
+      checks.Append(
+          CheckToDoc({Outcome::kFailed, gpu.name(), read.error().Message(), kKernelLogStep}));
     }
     const inventory::MachineState machine = session.MachineWith(std::move(scan));
     const auto begin = [](const inventory::Gpu& gpu) {
       BeginStep(fmt::format("the poll of GPU {}", gpu.index));
     };
+    for (const inventory::Gpu& gpu : machine.gpus) {
+      begin(gpu);
+      CheckResult check =
+          JudgeHealth(health::Probe(*driver, gpu.pci_bus_id), gpu, machine, options.in_pod);
+      check.name = fmt::format("GPU {}", gpu.index);
+      checks.Append(CheckToDoc(check));
+    }
     report::NodeReport node;
     const os::HostFs host(options.common.host_root);
     for (const Condition& each : health::FindDegraded(*driver, machine, host, begin)) {
       node.conditions.push_back({each});
       node.conditions.back().index = machine.FindUuid(each.target.gpu)->index;
     }
-    return report::ToJson(node);
+    return doc::MapOf({{"health", checks}, {"degraded", report::ToJson(node)}});
   };
   NDP_TRY(const doc::Value answer, AskChildForMap(options, poll));
-  return report::FromJson(answer);
+  PolledGpus polled;
+  for (const doc::Value& each : answer.At("health").items())
+    polled.health.push_back(CheckFromDoc(each));
+  NDP_TRY(polled.degraded, report::FromJson(answer.At("degraded")));
+  return polled;
 }
 
 Result<FoundGpu> ReadGpuAgain(const SelftestOptions& options, const FoundGpu& gpu) {

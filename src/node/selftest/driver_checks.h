@@ -8,6 +8,7 @@
 #include "base/result.h"
 #include "health/memory_use.h"
 #include "report/node_report.h"
+#include "selftest/active_plan.h"
 #include "selftest/selftest.h"
 
 namespace ndp::selftest {
@@ -23,6 +24,7 @@ struct FoundGpu {
   bool has_mig = false, mig_on = false, mig_pending = false;
   std::vector<FoundMigDevice> mig_devices;
   health::MemoryFacts memory;
+  GpuTraits traits;
   // Only for --change: the GPU instances with their places, and why they could not be made again.
   std::string mig_instances, mig_obstacle;
 
@@ -39,9 +41,11 @@ struct FoundMachine {
 // Not set if the driver cannot be used, or has no GPU.
 std::optional<FoundMachine> CheckDriver(const SelftestOptions& options, Checklist& list);
 
-// Only the conditions of the report are set: those of GPUs that work worse than they should.
-Result<report::NodeReport> PollGpus(const SelftestOptions& options,
-                                    const std::vector<FoundGpu>& gpus);
+struct PolledGpus {
+  std::vector<CheckResult> health;  // of each GPU, as CheckDriver judges it; named like the GPU
+  report::NodeReport degraded;      // only the conditions: GPUs that work worse than they should
+};
+Result<PolledGpus> PollGpus(const SelftestOptions& options, const std::vector<FoundGpu>& gpus);
 
 // As it is now, in a new session.
 Result<FoundGpu> ReadGpuAgain(const SelftestOptions& options, const FoundGpu& gpu);

@@ -1,4 +1,4 @@
-// The program inside the container: loads libcuda, runs a small kernel, and compares the result.
+// The program inside the container: loads libcuda, and runs a small kernel and the active checks.
 #pragma once
 
 #include <string>
@@ -14,8 +14,9 @@ inline constexpr char kReloadUvmStep[] =
 // A command of `ndp` that only `ndp selftest` starts.
 inline constexpr char kKernelCommand[] = "selftest-kernel";
 
-// The arguments: the UUID of the device or "", and "alone" if CUDA must see no other one or "".
-// Sends a CheckResult to the parent.
+// The arguments: the UUID of the device or "", "alone" if CUDA must see no other one or "", and an
+// ActivePlan as JSON. Sends the kernel's CheckResult to the parent, and then the name and the
+// CheckResult of each active check.
 int RunKernelCommand(const std::string& name, const std::vector<std::string>& args);
 
 }  // namespace ndp::selftest

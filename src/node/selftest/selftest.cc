@@ -70,7 +70,7 @@ void RunChecks(const SelftestOptions& options, Checklist& list) {
     // The node's plugin comes first, because its settings decide what blocks a GPU.
     const std::vector<FoundGpu> gpus = machine ? machine->gpus : std::vector<FoundGpu>();
     if (!options.in_pod) CheckNodePlugin(options, gpus, list);
-    if (!gpus.empty()) CheckDegraded(options, gpus, list);
+    if (!gpus.empty()) CheckHealthAgain(options, gpus, list);
   }
   if (Interrupted()) list.Add({Outcome::kFailed, "selftest", "interrupted", "run it again"});
 }

@@ -42,6 +42,32 @@ def results(checks, word):
     return [text.partition(":")[0] for name, text in checks.items() if word in name]
 
 
+class CudaTrace:
+    """What programs do with the simulated libcuda from now on. In a container they cannot write that down."""
+
+    def __init__(self, node):
+        self.node = node
+        self.before = ["setpriv", "--bounding-set=-sys_admin"] if privileges.can_mount() else []
+        self.folder = node.root / ".ndp-sim/cuda"
+        self.folder.mkdir()
+        (self.folder / "calls").touch()
+
+    def selftest(self, *args, **how):
+        return selftest(self.node, *args, before=self.before, **how)
+
+    def calls(self):
+        """The UUID of the device, the kind of call, and its figure."""
+        lines = (self.folder / "calls").read_text().split("\n")[:-1]
+        return [(uuid, what, float(figure)) for uuid, what, figure in map(str.split, lines)]
+
+    def figures(self, what, uuid):
+        """Bytes for "allocated" (in all) and "copy"; seconds for the kernels "arithmetic" and "memory"."""
+        return [figure for device, kind, figure in self.calls() if (device, kind) == (uuid, what)]
+
+    def ptx(self):
+        return [file.read_text() for file in self.folder.glob("*.ptx")]
+
+
 def in_pod(node, devices, visible="void"):
     """Runs it in a pod that has these nodes of the machine. Returns its exit status and its output."""
     pod = Containers(node)
