@@ -47,7 +47,9 @@ def test_install_on_a_fresh_node(cluster, tmp_path):
 
     test_pod = f"/api/v1/namespaces/kube-system/pods/{OURS}-test"
     try:
-        assert re.findall(r"kernel: (.*)", helm_test(ok=True)) == ["the CUDA test passed, in this pod"]
+        said = helm_test(ok=True)
+        assert re.findall(r"kernel: (.*)", said) == ["the CUDA test passed, in this pod"]
+        assert re.findall(r"passed +GPU .* (arithmetic|memory|copies): ", said) == ["arithmetic", "memory", "copies"]
         cluster.sim("set --cuda-fault wrong-result")
         assert "kernel: wrong result" in helm_test(ok=False)
     finally:

@@ -1,4 +1,4 @@
-"""The CUDA part of `ndp selftest` against NVIDIA's assembler, header and libcuda. No GPU runs the kernel."""
+"""The CUDA part of `ndp selftest` against NVIDIA's assembler, header and libcuda. No GPU runs the kernels."""
 
 import json
 import pathlib
@@ -9,22 +9,30 @@ import pytest
 
 from support import realdriver
 from support.sim.node import BIN, LIMIT_S
+from support.sim.selftest import CudaTrace
 
 ROOT = pathlib.Path(__file__).parents[2]
 CUDA = ROOT / "build/driver/cuda/nvidia"
 ABI = (ROOT / "src/node/selftest/cuda_abi.h").read_text()
 
 
-@pytest.mark.parametrize(("folder", "oldest", "newest"), [("cuda_nvcc", "35", "90"), ("cu13", "75", "121")])
-def test_ptxas_takes_the_kernel_of_the_program_for_every_gpu(tmp_path, folder, oldest, newest):
-    (kernel,) = set(re.findall(rb"\.version \d[^\0]*\.entry[^\0]*", (BIN / "ndp").read_bytes()))
-    (tmp_path / "kernel.ptx").write_bytes(kernel)
+@pytest.mark.parametrize(("folder", "oldest", "newest"), [("cuda_nvcc", 35, 90), ("cu13", 75, 121)])
+def test_ptxas_takes_each_kernel_of_the_program_for_every_gpu(node, tmp_path, folder, oldest, newest):
+    node.up("dgx-h100", "--gpus", "1")
+    trace = CudaTrace(node)
+    trace.selftest()
+    kernels = trace.ptx()
+    assert len(kernels) == 13  # the first one, eleven units, and the memory
     ptxas = CUDA / folder / "bin/ptxas"
-    gpus = sorted(set(re.findall(r"'sm_(\d+)'", subprocess.check_output([ptxas, "--help"], text=True))), key=int)
-    assert (gpus[0], gpus[-1]) == (oldest, newest)
-    for gpu in gpus:
-        subprocess.run([ptxas, f"--gpu-name=sm_{gpu}", "kernel.ptx", "-o", gpu], cwd=tmp_path, check=True)
-        assert b".text.mix\0" in (tmp_path / gpu).read_bytes()
+    gpus = sorted({(int(number), variant) for number, variant
+                   in re.findall(r"'sm_(\d+)([a-z]?)'", subprocess.check_output([ptxas, "--help"], text=True))})
+    assert (gpus[0][0], gpus[-1][0]) == (oldest, newest)
+    for kernel in kernels:
+        (tmp_path / "kernel.ptx").write_text(kernel)
+        target, entry = re.search(r"\.target sm_(\d+)\n.*\.entry (\w+)", kernel, re.DOTALL).groups()
+        for gpu in [f"sm_{number}{variant}" for number, variant in gpus if number >= int(target)]:
+            subprocess.run([ptxas, f"--gpu-name={gpu}", "kernel.ptx", "-o", gpu], cwd=tmp_path, check=True)
+            assert f".text.{entry}\0".encode() in (tmp_path / gpu).read_bytes()
 
 
 def test_our_declarations_are_those_of_the_header(tmp_path):
