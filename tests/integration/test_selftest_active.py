@@ -95,7 +95,8 @@ def test_each_fault_among_eight_gpus_is_named_and_one_gpu_is_tested_at_a_time(no
     trace = CudaTrace(node)
     found = problems(trace.selftest(status=1))
     assert found.keys() == expected.keys() and all(found[name].startswith(expected[name]) for name in found), found
-    assert all(re.search(r"(29|30)% of .*; expected at least 60%", text) for text in found.values() if "warning" in text)
+    for name in "GPU 5 memory", "GPU 6 copies":
+        assert re.search(r"(29|30)% of .*; expected at least 60%", found[name])
     in_turn = [uuid for uuid, _ in itertools.groupby(uuid for uuid, _, _ in trace.calls())]
     assert in_turn == [gpu["uuid"] for gpu in node.gpus()]
     assert trace.figures("copy", node.uuid(7)) == [16 * MIB] * 10

@@ -119,10 +119,10 @@ Reply<double> Session::Time(std::string_view what, const std::function<Reply<>()
   BeginStep(what);
   // A message to the parent takes a part of the time of a copy.
   is_timing_ = true;
-  const Reply<> done = Call(cuEventRecord, start_event_, nullptr)
-                           .and_then(queue)
-                           .and_then([this] { return Call(cuEventRecord, end_event_, nullptr); })
-                           .and_then([this] { return Call(cuCtxSynchronize); });
+  Reply<> done = Call(cuEventRecord, start_event_, nullptr);
+  if (done) done = queue();
+  if (done) done = Call(cuEventRecord, end_event_, nullptr);
+  if (done) done = Call(cuCtxSynchronize);
   is_timing_ = false;
   if (!done) return std::unexpected(done.error());
   float milliseconds = 0;
