@@ -213,7 +213,7 @@ def test_a_gpu_that_others_may_need_gives_256_mib_and_its_speed_is_not_judged(no
     assert f"only a part, because {why}; to test the rest, " in checks["GPU 0 memory"]
 
 
-@pytest.mark.parametrize("setting", ["--vgpu-license 1"])
+@pytest.mark.parametrize("setting", ["--vgpu-license 1", "--confidential on --confidential-ready 1"])
 def test_the_speed_of_a_virtual_or_confidential_gpu_is_only_printed(node, setting):
     node.up("dgx-h100", "--gpus", "1")
     node.sim(f"set {setting}")
@@ -222,7 +222,7 @@ def test_the_speed_of_a_virtual_or_confidential_gpu_is_only_printed(node, settin
     assert not problems(checks) and "only a part" not in checks["GPU 0 memory"], checks
 
 
-@pytest.mark.parametrize("sign", ["processor"])
+@pytest.mark.parametrize("sign", ["NVML", "processor"])
 def test_a_guest_needs_only_the_speed_of_an_old_host(node, sign):
     node.up("dgx-h100", "--gpus", "2")
     if sign == "NVML":

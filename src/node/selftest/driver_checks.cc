@@ -217,12 +217,13 @@ CheckResult JudgeHealth(const health::ProbeResult& probe, const inventory::Gpu& 
 GpuTraits ReadTraits(nvml::Driver& driver, const inventory::Gpu& gpu,
                      const nvml::HealthSample& sample, const os::HostFs& host) {
   BeginStep("the query of its display and its link");
-  const bool is_guest = sample.vgpu || HasHypervisor(host);
+  const bool is_guest = sample.vgpu || sample.passed_through || HasHypervisor(host);
   return {.has_display = driver.DisplayActive(gpu.pci_bus_id) == true,
           .is_exclusive =
               !gpu.mig_enabled() &&
               sample.compute_mode == std::to_underlying(nvml::ComputeMode::kExclusiveProcess),
           .is_vgpu = sample.vgpu,
+          .is_confidential = sample.may_be_confidential,
           .link = ReadLinkRates(host, gpu.pci_bus_id, is_guest)};
 }
 
