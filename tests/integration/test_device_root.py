@@ -80,5 +80,5 @@ def test_the_selftest_on_the_recorded_h200_gets_as_far_as_libcuda(node):
     """The libraries of a replayed machine are empty."""
     replay(node, ROOT / "tests/recordings/h200-580.178.04.jsonl")
     report = run("selftest", f"--host-root={node.root}", f"--kubelet-socket={node.kubelet_dir / 'kubelet.sock'}")
-    print(report)
-    assert 0
+    assert [line for line in report.splitlines() if line.startswith("failed")] == [
+        "failed   GPU 0 kernel: libcuda.so.1 has no cuInit"]

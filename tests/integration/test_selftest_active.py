@@ -6,13 +6,16 @@ import json
 import os
 import pty
 import re
+import shutil
 import socket
 import subprocess
 
 import pytest
 
+from support import ROOT
 from support.privileges import needs_root
 from support.sim.node import BIN, LIMIT_S, eventually
+from support.sim.node_kinds import put
 from support.sim.selftest import CudaTrace, finish, in_pod, results, selftest, start
 
 MIB = 1 << 20
@@ -130,7 +133,7 @@ def test_a_wrong_result_that_does_not_repeat_is_a_warning(node):
 def test_what_cannot_be_compiled_or_allocated_is_skipped_and_changes_no_verdict(node):
     node.up("pcie-t4")
     node.sim("cuda --gpu 0 --no-compile --instruction fma.rn.f64")
-    node.sim("cuda --gpu 1 --allocatable 5000 --memory-speed 10")
+    node.sim("cuda --gpu 1 --allocatable 5000 --memory-speed 10 --copy-speed 10")
     node.sim("cuda --gpu 2 --allocatable 8")
     node.sim("set --gpu 3 --memory-used 15200")
     found = document(node, "--even-if-used=3")
@@ -193,6 +196,47 @@ def test_a_fence_does_not_count_beside_another_plugin(node):
         other.bind(str(node.kubelet_dir / "nvidia-gpu.sock"))
         other.listen()
         assert selftest(node)["GPU 0 memory"].startswith("passed: 254 of ")
+
+
+@pytest.mark.parametrize("name", ["nvidiaGPU-1700000000.sock", "nvidia-a100.sock"])
+def test_a_plugin_with_any_socket_may_start_a_pod(node, name):
+    node.up("pcie-t4", "--gpus", "1")
+    node.kubelet_dir.mkdir(exist_ok=True)
+    with socket.socket(socket.AF_UNIX) as other:
+        other.bind(str(node.kubelet_dir / name))
+        other.listen(100)
+        assert selftest(node)["GPU 0 memory"].startswith("passed: 254 of ")
+        if name.startswith("nvidiaGPU"):
+            assert "another GPU plugin runs" in str(selftest(node, "--change=0", "--dry-run", status=1))
+
+
+def test_a_container_without_the_kubelets_directory_cannot_know_that_no_plugin_runs(node):
+    node.up("pcie-t4", "--gpus", "1")
+    node.kubelet_dir = node.dir / "not-mounted"
+    put(node.root, {"proc/self/mountinfo": "1 0 0:50 / / rw - overlay overlay rw\n"})
+    memory = selftest(node)["GPU 0 memory"]
+    assert memory.startswith("passed: 254 of ") and "run the selftest outside of this container" in memory
+
+
+def test_the_passive_checks_are_reported(node):
+    node.up("dgx-h200", "--gpus", "2")
+    node.sim("set --gpu 1 --bmc-power-limit 200")
+    assert list(problems(selftest(node))) == ["GPU 1 PowerLimitLow"]
+
+
+@pytest.mark.parametrize(("fenced", "fault", "accepted"), [(False, "", False), (True, "", True), (True, "--bad-copy", False)])
+def test_the_guides_command_accepts_only_a_gpu_that_was_tested_whole(node, fenced, fault, accepted):
+    if not shutil.which("jq"):
+        pytest.skip("jq is not installed")
+    (query,) = re.findall(r"ndp selftest -o json \| jq -e '(.*?)'", (ROOT / "docs/selftest.md").read_text(), re.S)
+    node.serve("pcie-t4", 4)
+    for gpu in range(4 * fenced):
+        node.ndp("health", "fence", str(gpu), "--reason=new")
+    if fault:
+        node.sim(f"cuda --gpu 0 {fault}")
+    out, _ = start(node, "-o", "json").communicate(timeout=10 * LIMIT_S)
+    said = subprocess.run(["jq", "-e", query], input=out, capture_output=True, text=True, check=False)
+    assert said.stdout == ("true\n" if accepted else "false\n"), said.stderr
 
 
 @pytest.mark.parametrize(("profile", "setting", "how", "why"), [

@@ -18,9 +18,12 @@ ActivePlan PlanExtent(const ActiveFacts& facts) {
                         *facts.host_bytes_left >> 20U, kLeastHostBytes >> 20U),
             "raise that limit, or run the selftest on the node"};
   }
-  const std::string fence = fmt::format(
-      "fence the GPU with `ndp health fence {}` or stop the plugin, and run the selftest again",
-      facts.index);
+  const std::string fence = facts.cannot_see_plugins
+                                ? "run the selftest outside of this container"
+                                : fmt::format(
+                                      "fence the GPU with `ndp health fence {}` or stop the "
+                                      "plugin, and run the selftest again",
+                                      facts.index);
   const bool pod_may_start = !facts.in_pod && facts.plugin_runs && !facts.is_fenced;
   if (pod_may_start && facts.traits.is_exclusive) {
     return {Extent::kKernelOnly,
@@ -44,6 +47,9 @@ ActivePlan PlanExtent(const ActiveFacts& facts) {
   }
   if (facts.may_have_process) {
     return some("processes may use the GPU", "stop those processes, and omit --even-if-used");
+  }
+  if (facts.traits.hides_used_memory) {
+    return some("the driver does not report who uses its memory", "run NVIDIA's field diagnostic");
   }
   if (pod_may_start) return some("a pod may start on the GPU", fence);
   return {.extent = Extent::kAllMemory};

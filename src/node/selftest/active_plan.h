@@ -14,6 +14,7 @@ namespace ndp::selftest {
 struct GpuTraits {
   bool has_display = false, is_exclusive = false;  // the latter is its compute mode
   bool is_vgpu = false, is_confidential = false, is_on_wsl = false;
+  bool hides_used_memory = false;
   LinkRates link;
 };
 
@@ -25,7 +26,8 @@ struct ActiveFacts {
   bool may_have_process = false;  // nobody has checked, because of --even-if-used
   bool in_pod = false;
   bool plugin_runs = false;  // of any kind; also if that is not known
-  bool is_fenced = false;    // for so long that no pod can still be about to start on it
+  bool cannot_see_plugins = false;
+  bool is_fenced = false;  // for so long that no pod can still be about to start on it
   std::optional<std::uint64_t> host_bytes_left;  // below the memory limit of the container
 };
 
@@ -59,6 +61,7 @@ struct ActiveFormat {
     io("vgpu", traits.is_vgpu);
     io("confidential", traits.is_confidential);
     io("wsl", traits.is_on_wsl);
+    io("hidesUsedMemory", traits.hides_used_memory);
     io("link", traits.link);
   }
   static void Fields(auto& io, doc::Is<ActivePlan> auto& plan) {

@@ -251,7 +251,7 @@ class GpuChange {
 std::string FindOtherPlugin(const SelftestOptions& options) {
   const std::filesystem::path& directory = options.kubelet_directory;
   const instances::Instances others(directory);
-  if (others.IsAlone()) return "";
+  if (others.IsAlone() && others.OtherProgramFor("nvidia.com/gpu").empty()) return "";
   if (const std::string socket = others.OtherDraPlugins("").other_driver; !socket.empty()) {
     return "another GPU plugin runs: " + (instances::RegistryOf(directory) / socket).string();
   }

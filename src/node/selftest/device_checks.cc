@@ -35,6 +35,7 @@ ActiveFacts FactsOf(const SelftestOptions& options, const FoundGpu& gpu) {
           .may_have_process = gpu.IsCalled(options.even_if_used),
           .in_pod = options.in_pod,
           .plugin_runs = !options.in_pod && PluginMayRun(options),
+          .cannot_see_plugins = CannotSeePlugins(options),
           .host_bytes_left = MemoryBelowLimit(os::HostFs())};
 }
 

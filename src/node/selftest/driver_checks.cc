@@ -224,6 +224,7 @@ GpuTraits ReadTraits(nvml::Driver& driver, const inventory::Gpu& gpu,
               sample.compute_mode == std::to_underlying(nvml::ComputeMode::kExclusiveProcess),
           .is_vgpu = sample.vgpu,
           .is_confidential = sample.may_be_confidential,
+          .hides_used_memory = !sample.use.memory_used_mib && !driver.UsedMemory(gpu.pci_bus_id),
           .link = ReadLinkRates(host, gpu.pci_bus_id, is_guest)};
 }
 

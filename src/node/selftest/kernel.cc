@@ -98,7 +98,7 @@ CheckResult ResultOf(const Reply<CheckResult>& reply) {
   return {Outcome::kSkipped, "", failure.message, failure.next_step};
 }
 
-void RunDeviceChecks(const std::string& uuid, bool alone, const ActivePlan& plan) {
+void RunDeviceChecks(const std::string& uuid, bool alone, ActivePlan plan) {
   Session session;
   const CheckResult kernel = ResultOf(CheckKernel(session, uuid, alone));
   SendValue(CheckToDoc(kernel));
@@ -109,6 +109,10 @@ void RunDeviceChecks(const std::string& uuid, bool alone, const ActivePlan& plan
     SendValue(name);
     const Reply<CheckResult> reply = check(session, plan);
     SendValue(CheckToDoc(ResultOf(reply)));
+    // Memory that was not available belongs to a process, which also slows the copies down.
+    if (check == &CheckMemory) {
+      plan.judges_speed = reply && reply->figures.At("speedJudged") == true;
+    }
     // After most errors, CUDA repeats the error for every call.
     if (!reply && !reply.error().is_refusal) return;
   }

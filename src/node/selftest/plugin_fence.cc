@@ -3,17 +3,23 @@
 #include <algorithm>
 
 #include "config/load.h"
+#include "driver/injection.h"
 #include "instances/instances.h"
 #include "os/host_fs.h"
 #include "selftest/plugin_status.h"
 
 namespace ndp::selftest {
 
+bool CannotSeePlugins(const SelftestOptions& options) {
+  const bool in_container = config::ProcessEnv("KUBERNETES_SERVICE_HOST") ||
+                            driver::RunsInContainer(os::HostFs(options.common.host_root));
+  return in_container && !os::HostFs(options.kubelet_directory).IsDirectory("/");
+}
+
+// The name of a socket does not prove that its plugin has no GPUs.
 bool PluginMayRun(const SelftestOptions& options) {
-  // A pod that has the host's files, but not the kubelet's directory, sees no plugin.
-  const bool is_blind = config::ProcessEnv("KUBERNETES_SERVICE_HOST") &&
-                        !os::HostFs(options.kubelet_directory).IsDirectory("/");
-  return is_blind || !instances::Instances(options.kubelet_directory).IsAlone();
+  const instances::Instances others(options.kubelet_directory);
+  return CannotSeePlugins(options) || !others.IsAlone() || others.ForeignPluginRuns();
 }
 
 std::optional<Duration> TimeUntilFenced(const report::NodeReport& node, const std::string& uuid,

@@ -14,7 +14,10 @@ namespace ndp::selftest {
 // A pod that was admitted just before a fence shows within this time.
 inline constexpr Duration kFenceAge = std::chrono::seconds(10);
 
-// Whether a GPU plugin of any kind runs. True if we cannot tell.
+// In a container that lacks the kubelet's directory.
+bool CannotSeePlugins(const SelftestOptions& options);
+
+// Whether a plugin runs that may allocate GPUs. True if we cannot tell.
 bool PluginMayRun(const SelftestOptions& options);
 
 // How long it takes until a fence of the whole GPU has that age; 0 if it has. Not set if there is
