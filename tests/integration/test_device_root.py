@@ -51,7 +51,8 @@ def test_pods_get_the_nodes_of_the_host(h200, api, mounted, dev_root):
 
 
 def test_the_commands_find_them(h200):
-    env = {"NVIDIA_DRIVER_ROOT": DRIVER, "DRIVER_ROOT_CTR_PATH": str(h200.root / DRIVER[1:]), "HOST_ROOT": str(h200.root)}
+    env = {"NVIDIA_DRIVER_ROOT": DRIVER, "DRIVER_ROOT_CTR_PATH": str(h200.root / DRIVER[1:]),
+           "HOST_ROOT": str(h200.root)}
     socket = f"--kubelet-socket={h200.kubelet_dir / 'kubelet.sock'}"
     assert "ok device nodes" in " ".join(run("doctor", socket, **env).split())
     assert "passed plugin" in " ".join(run("selftest", socket, **env).split())

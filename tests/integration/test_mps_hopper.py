@@ -35,7 +35,8 @@ def config(replicas=3, one_share=True, **entry):
 
 
 def serve(daemon, api, settings, devices):
-    return Instance(daemon.node, api, "--device-list-strategy=auto", *daemon.plugin_args, config=settings).serve(devices)
+    ndp = Instance(daemon.node, api, "--device-list-strategy=auto", *daemon.plugin_args, config=settings)
+    return ndp.serve(devices)
 
 
 def applied(daemon):

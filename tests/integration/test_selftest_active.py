@@ -224,7 +224,8 @@ def test_the_passive_checks_are_reported(node):
     assert list(problems(selftest(node))) == ["GPU 1 PowerLimitLow"]
 
 
-@pytest.mark.parametrize(("fenced", "fault", "accepted"), [(False, "", False), (True, "", True), (True, "--bad-copy", False)])
+@pytest.mark.parametrize(("fenced", "fault", "accepted"),
+                         [(False, "", False), (True, "", True), (True, "--bad-copy", False)])
 def test_the_guides_command_accepts_only_a_gpu_that_was_tested_whole(node, fenced, fault, accepted):
     if not shutil.which("jq"):
         pytest.skip("jq is not installed")
