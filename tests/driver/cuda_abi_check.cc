@@ -44,6 +44,7 @@ struct Ours<Returned(Parameters...)> {
 NDP_CUDA_CALLS(NDP_COMPARE)
 
 static_assert(CUDA_SUCCESS == 0);
+static_assert(kEccUncorrectable == CUDA_ERROR_ECC_UNCORRECTABLE);
 static_assert(kOutOfMemory == CUDA_ERROR_OUT_OF_MEMORY);
 static_assert(kNotInitialized == CUDA_ERROR_NOT_INITIALIZED);
 static_assert(kDeviceUnavailable == CUDA_ERROR_DEVICE_UNAVAILABLE);

@@ -51,12 +51,12 @@ def document(node, *args):
 def test_a_good_gpu_gets_a_line_with_figures_for_each_check(node):
     node.up("dgx-h100", "--gpus", "1")
     said = start(node).communicate(timeout=10 * LIMIT_S)[0]
-    tested, total = map(int, re.search(r"memory: (\d+) of (\d+) MiB are correct, at 3027 GB/s, 90% of the peak\n",
-                                       said).groups())
+    line = r"memory: (\d+) of (\d+) MiB tested without an error, at 3027 GB/s, 90% of the peak\n"
+    tested, total = map(int, re.search(line, said).groups())
     assert 128 <= total - tested <= 130
     assert "passed   GPU 0 arithmetic: 132 of 132 multiprocessors agree in 11 units\n" in said
     assert "passed   GPU 0 copies: 53.7 GB/s to the GPU and 53.7 GB/s back, 85% of PCIe 5.0 x16\n" in said
-    assert said.splitlines()[-2] == "Not tested: NVLinks, copies between GPUs, cooling."
+    assert said.splitlines()[-2] == "Not tested: NVLinks, copies between GPUs, cooling, compute speed."
     assert said.splitlines()[-1].startswith("selftest passed: ") and "healthy" not in said.lower()
 
     found = document(node)
@@ -68,7 +68,7 @@ def test_a_good_gpu_gets_a_line_with_figures_for_each_check(node):
         "GPU 0 copies": {"gigabytesPerSecond": 53.7, "peakGigabytesPerSecond": 63.0, "speedJudged": True,
                          "percentOfPeak": 85}}
     assert (found["kernelsPassed"], found["kernelsSkipped"], found["warnings"]) == (1, 0, 0)
-    assert found["notTested"] == ["NVLinks", "copies between GPUs", "cooling"]
+    assert found["notTested"] == ["NVLinks", "copies between GPUs", "cooling", "compute speed"]
 
 
 def test_the_ptx_is_that_which_has_run_on_a_gpu(node):
@@ -90,7 +90,7 @@ def test_each_fault_of_the_only_gpu_is_named(node, fault):
 
 def test_each_fault_among_eight_gpus_is_named_and_one_gpu_is_tested_at_a_time(node):
     node.up("dgx-h100")
-    expected = {"GPU 0 arithmetic": "failed: the majority disagrees with the processor in int, fp32, fp64, also"}
+    expected = {"GPU 0 arithmetic": "failed: the majority disagrees with the CPU in int, fp32, fp64, also"}
     node.sim("cuda --gpu 0 --wrong-multiprocessor all")
     for gpu, (fault, (check, text)) in enumerate(FAULTS.items(), start=2):
         node.sim(f"cuda --gpu {gpu} {fault}")
@@ -154,6 +154,7 @@ def test_an_error_or_a_hang_fails_its_own_check(node):
     checks = selftest(node, "--timeout=10s", status=1)
     assert list(problems(checks)) == ["GPU 0 memory", "GPU 1 memory"]
     assert "CUDA_ERROR_ECC_UNCORRECTABLE" in checks["GPU 0 memory"] and "GPU 0 copies" not in checks
+    assert "reset it" in checks["GPU 0 memory"]
     assert "the memory kernel has not finished within 10s" in checks["GPU 1 memory"]
     assert results(checks, "kernel") == ["passed"] * 3 and checks["GPU 2 copies"].startswith("passed")
 
@@ -184,7 +185,7 @@ def test_beside_a_plugin_only_a_fenced_gpu_gives_all_its_memory(node):
     assert taken[0] == taken[3] > 15000 * MIB and taken[2] == first_kernel
     assert 250 * MIB < taken[1] - first_kernel <= 256 * MIB
     assert list(problems(checks)) == ["GPU 0 memory", "GPU 0 copies"]
-    assert "to test the rest, fence the GPU with `ndp health fence 1`" in checks["GPU 1 memory"]
+    assert "to test the rest, fence the GPU with `ndp health fence 1 --reason selftest`" in checks["GPU 1 memory"]
     assert checks[SKIPPED.replace("0", "2")].startswith("skipped: the GPU is in exclusive mode")
     assert results(checks, "kernel") == ["passed"] * 4
 
@@ -218,12 +219,6 @@ def test_a_container_without_the_kubelets_directory_cannot_know_that_no_plugin_r
     assert memory.startswith("passed: 254 of ") and "run the selftest outside of this container" in memory
 
 
-def test_the_passive_checks_are_reported(node):
-    node.up("dgx-h200", "--gpus", "2")
-    node.sim("set --gpu 1 --bmc-power-limit 200")
-    assert list(problems(selftest(node))) == ["GPU 1 PowerLimitLow"]
-
-
 @pytest.mark.parametrize(("fenced", "fault", "accepted"),
                          [(False, "", False), (True, "", True), (True, "--bad-copy", False)])
 def test_the_guides_command_accepts_only_a_gpu_that_was_tested_whole(node, fenced, fault, accepted):
@@ -237,6 +232,7 @@ def test_the_guides_command_accepts_only_a_gpu_that_was_tested_whole(node, fence
         node.sim(f"cuda --gpu 0 {fault}")
     out, _ = start(node, "-o", "json").communicate(timeout=10 * LIMIT_S)
     said = subprocess.run(["jq", "-e", query], input=out, capture_output=True, text=True, check=False)
+    assert ("most of a device's memory" in json.loads(out)["notTested"]) != fenced
     assert said.stdout == ("true\n" if accepted else "false\n"), said.stderr
 
 
@@ -278,6 +274,7 @@ def test_a_guest_needs_only_the_speed_of_an_old_host(node, sign):
     node.sim("cuda --gpu 1 --copy-speed 7")
     found = problems(selftest(node))
     assert list(found) == ["GPU 1 copies"] and "expected at least 60% of PCIe 3.0 x8" in found["GPU 1 copies"]
+    assert "a virtual machine needs only 60% of PCIe 3.0 x8" in selftest(node)["GPU 0 copies"]
 
 
 @needs_root

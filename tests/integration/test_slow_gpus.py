@@ -169,7 +169,8 @@ def test_the_selftest_warns_of_a_low_power_limit(node):
     node.up("dgx-h200", "--gpus", "2")
     node.sim("set --gpu 1 --power-limit 350")
     warnings = {name: said for name, said in selftest(node).items() if said.startswith("warning")}
-    assert list(warnings) == ["GPU 1 PowerLimitLow"] and "nvidia-smi -pl" in warnings["GPU 1 PowerLimitLow"]
+    assert list(warnings) == ["GPU 1 PowerLimitLow"]
+    assert "nvidia-smi -i 1 -pl WATTS" in warnings["GPU 1 PowerLimitLow"]
 
 
 @pytest.mark.parametrize(("gpus", "for_guests", "has_switch", "warns"), [

@@ -37,7 +37,7 @@ struct UnitErrors {
                                   one ? "" : "s", fmt::join(dissenters, ", "), one ? "s" : ""));
     }
     if (no_majority) parts.emplace_back("the multiprocessors disagree without a majority");
-    if (processor_differs) parts.emplace_back("the majority disagrees with the processor");
+    if (processor_differs) parts.emplace_back("the majority disagrees with the CPU");
     return Join(parts, " and ");
   }
 };

@@ -77,6 +77,9 @@ Reply<CheckResult> CheckCopies(Session& session, const ActivePlan& plan) {
     result.next_step =
         "run the selftest again while the node is idle; if copies stay slow, check the link with "
         "`nvidia-smi -q`, and reseat the GPU and its riser";
+  } else if (plan.judges_speed && plan.link.expected != plan.link.peak) {
+    result.message += fmt::format("; a virtual machine needs only {}% of {}", kSlowPercent,
+                                  plan.link.expected.Text());
   }
   result.figures = SpeedFigures(speed);
   return result;

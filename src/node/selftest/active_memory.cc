@@ -138,10 +138,11 @@ Reply<CheckResult> CheckMemory(Session& session, const ActivePlan& plan) {
   const bool has_all = tester.bytes() == wanted;
   const double peak = MemoryPeak(session);
   const Speed speed{run.best_rate, peak, plan.judges_speed && has_all ? peak : 0};
-  CheckResult result{Outcome::kPassed, "",
-                     fmt::format("{} of {} MiB are correct, at {}", tester.bytes() / kMebibyte,
-                                 total / kMebibyte, RateText(speed.measured)),
-                     plan.next_step};
+  CheckResult result{
+      Outcome::kPassed, "",
+      fmt::format("{} of {} MiB tested without an error, at {}", tester.bytes() / kMebibyte,
+                  total / kMebibyte, RateText(speed.measured)),
+      plan.next_step};
   if (peak > 0) result.message += fmt::format(", {}% of the peak", PercentOf(speed.measured, peak));
   if (!plan.limit.empty()) result.message += "; only a part, because " + plan.limit;
   if (!has_all) {

@@ -18,12 +18,13 @@ ActivePlan PlanExtent(const ActiveFacts& facts) {
                         *facts.host_bytes_left >> 20U, kLeastHostBytes >> 20U),
             "raise that limit, or run the selftest on the node"};
   }
-  const std::string fence = facts.cannot_see_plugins
-                                ? "run the selftest outside of this container"
-                                : fmt::format(
-                                      "fence the GPU with `ndp health fence {}` or stop the "
-                                      "plugin, and run the selftest again",
-                                      facts.index);
+  const std::string fence =
+      facts.cannot_see_plugins
+          ? "run the selftest outside of this container"
+          : fmt::format(
+                "fence the GPU with `ndp health fence {} --reason selftest` or stop all "
+                "device plugins, and run the selftest again",
+                facts.index);
   const bool pod_may_start = !facts.in_pod && facts.plugin_runs && !facts.is_fenced;
   if (pod_may_start && facts.traits.is_exclusive) {
     return {Extent::kKernelOnly,

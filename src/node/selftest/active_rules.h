@@ -13,7 +13,7 @@
 namespace ndp::selftest {
 
 inline constexpr char kDiagnosticStep[] =
-    "keep pods off this GPU (`ndp health fence`), and run NVIDIA's field diagnostic";
+    "keep pods off this GPU with a fence, and run NVIDIA's field diagnostic";
 
 // A wrong result fails only if a second run has `repeated` it.
 CheckResult WrongResult(const std::string& what, bool repeated);

@@ -5,7 +5,6 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <array>
 #include <iterator>
 #include <span>
 #include <utility>
@@ -24,7 +23,15 @@ namespace {
 constexpr std::string_view kOutcomeWords[] = {"failed", "passed", "skipped", "planned", "warning"};
 constexpr std::string_view kOutcomeColours[] = {kRed, kGreen, kYellow, kYellow, kYellow};
 
-constexpr std::array kNotTested = {"NVLinks", "copies between GPUs", "cooling"};
+std::vector<std::string> NotTested(std::span<const CheckResult> checks) {
+  std::vector<std::string> parts = {"NVLinks", "copies between GPUs", "cooling", "compute speed"};
+  const auto is_partial = [](const CheckResult& check) {
+    return 2 * check.figures.At("testedMiB").AsInt().value_or(0) <
+           check.figures.At("totalMiB").AsInt().value_or(0);
+  };
+  if (std::ranges::any_of(checks, is_partial)) parts.emplace_back("most of a device's memory");
+  return parts;
+}
 
 // The reader may have gone, and a GPU must be restored in spite of that. fmt::print would throw.
 void Show(std::FILE* to, const std::string& text) {
@@ -163,7 +170,8 @@ int Checklist::Finish() {
   }
   const auto warnings = count(Outcome::kWarning);
   if (warnings > 0) summary += fmt::format("; {} warning{}", warnings, warnings == 1 ? "" : "s");
-  if (passed > 0) Show(lines(), fmt::format("\nNot tested: {}.", fmt::join(kNotTested, ", ")));
+  const std::vector<std::string> not_tested = NotTested(checks_);
+  if (passed > 0) Show(lines(), fmt::format("\nNot tested: {}.", fmt::join(not_tested, ", ")));
   Show(lines(), fmt::format("\nselftest {}{}: {}\n", result, extent, summary));
   if (json_) {
     doc::Value checks = doc::Value::List();
@@ -174,7 +182,7 @@ int Checklist::Finish() {
                     {"kernelsPassed", passed},
                     {"kernelsSkipped", skipped},
                     {"warnings", warnings},
-                    {"notTested", std::vector<doc::Value>(kNotTested.begin(), kNotTested.end())},
+                    {"notTested", std::vector<doc::Value>(not_tested.begin(), not_tested.end())},
                     {"version", args::VersionText()},
                     {"checks", checks}});
     Show(stdout, doc::ToJson(document, 2) + "\n");

@@ -20,6 +20,7 @@ inline constexpr int kNoDevice = 100;
 inline constexpr int kJitCompilerNotFound = 221;
 inline constexpr int kSystemNotReady = 802;
 inline constexpr int kSystemDriverMismatch = 803;
+inline constexpr int kEccUncorrectable = 214;
 inline constexpr int kUnknownError = 999;
 
 // Attributes of a device.

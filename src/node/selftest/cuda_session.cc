@@ -31,6 +31,9 @@ std::string StepAfter(int status) {
     case kOutOfMemory:
     case kDeviceUnavailable:
       return "use nvidia-smi to see which processes use the GPU, and check its compute mode";
+    case kEccUncorrectable:
+      return "keep pods off this GPU with a fence, reset it, and run the selftest again; if the "
+             "error recurs, run NVIDIA's field diagnostic";
     case kUnknownError:
       return kReloadUvmStep;
     default:

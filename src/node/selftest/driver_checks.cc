@@ -17,6 +17,7 @@
 #include "health/probe.h"
 #include "inventory/scan.h"
 #include "nvml/dl_driver.h"
+#include "report/advice_text.h"
 #include "report/json.h"
 #include "selftest/child.h"
 #include "selftest/kernel.h"
@@ -440,8 +441,12 @@ Result<PolledGpus> PollGpus(const SelftestOptions& options, const std::vector<Fo
     report::NodeReport node;
     const os::HostFs host(options.common.host_root);
     for (const Condition& each : health::FindDegraded(*driver, machine, host, begin)) {
-      node.conditions.push_back({each});
-      node.conditions.back().index = machine.FindUuid(each.target.gpu)->index;
+      report::ConditionReport& entry = node.conditions.emplace_back(report::ConditionReport{each});
+      const unsigned index = machine.FindUuid(each.target.gpu)->index;
+      entry.index = index;
+      for (std::size_t at = 0; (at = entry.next_step.find(report::kAnyGpu)) != std::string::npos;) {
+        entry.next_step.replace(at, report::kAnyGpu.size(), std::to_string(index));
+      }
     }
     return doc::MapOf({{"health", checks}, {"degraded", report::ToJson(node)}});
   };
