@@ -27,7 +27,7 @@ func contentOf(class, root string) container {
 		"gdrcopy=all":    {Nodes: []string{node("/dev/gdrdrv", 235, 0, 0o666, 0)}, Env: void},
 		"gds=all": {
 			Nodes:  []string{node("/dev/nvidia-fs0", 240, 0, 0o600, 0), node("/dev/nvidia-fs1", 240, 1, 0o600, 0)},
-			Mounts: []string{mount("/etc/cufile.json"), mount("/run/udev")},
+			Mounts: []string{mount("/etc/cufile.json"), mount("/run/udev/data")},
 			Env:    void,
 		},
 		"mofed=all": {

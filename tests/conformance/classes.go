@@ -30,6 +30,6 @@ func addClasses(t *testing.T, root string) {
 	addNodes(t, root, 10, 58, 0o666, "infiniband/rdma_cm")
 	addNodes(t, root, 240, 0, 0o600, "nvidia-fs0", "nvidia-fs1")
 	must(t, os.Lchown(filepath.Join(root, "dev/infiniband/uverbs0"), 0, 112))
-	must(t, os.MkdirAll(filepath.Join(root, "run/udev"), 0o755))
+	must(t, os.MkdirAll(filepath.Join(root, "run/udev/data"), 0o755))
 	must(t, os.WriteFile(filepath.Join(root, "etc/cufile.json"), nil, 0o644))
 }

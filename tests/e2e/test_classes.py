@@ -27,8 +27,9 @@ def devices(node):
         file.parent.mkdir(exist_ok=True)
         os.mknod(file, stat.S_IFCHR | 0o666, os.makedev(240, minor))
         made.append(file)
-    # Extra files that only GPUDirect Storage brings.
-    files = [node.dir / "root/etc/cufile.json", node.dir / "root/run/udev/c240:0"]
+    # Extra files that only GPUDirect Storage brings, and one that no container may get.
+    udev = node.dir / "root/run/udev"
+    files = [node.dir / "root/etc/cufile.json", udev / "data/c240:0", udev / "control"]
     for file in files:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text("{}")
@@ -37,7 +38,8 @@ def devices(node):
     node.clean()
     for file in [*made, *files]:
         file.unlink()
-    files[1].parent.rmdir()
+    (udev / "data").rmdir()
+    udev.rmdir()
     for file in files:
         node.driver.decoys.remove(file)
 
@@ -51,7 +53,7 @@ def test_they_come_with_a_gpu(devices, plain, strategy):
     (gpu,) = node.held(pod)
     added = Added(pod.view(), plain)
     nodes = node.driver.gpu_nodes(gpu) | node.driver.nodes(path for paths in NODES.values() for path in paths)
-    check_driver(node.driver, added, nodes, [gpu], more=["/etc/cufile.json", "/run/udev"])
+    check_driver(node.driver, added, nodes, [gpu], more=["/etc/cufile.json", "/run/udev/data"])
     for name in ["NVIDIA_GDRCOPY", "NVIDIA_GDS", "NVIDIA_MOFED"]:
         assert added.env[name] == "enabled"
 

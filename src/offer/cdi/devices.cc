@@ -133,7 +133,9 @@ ExtraClasses DiscoverExtraClasses(const Discovery& discovery) {
     Edits& edits = classes[kGdsClass];
     AddExistingNodes(discovery, GlobDevices(discovery, "/dev", "nvidia-fs*"), edits);
     if (!edits.empty()) {
-      if (discovery.driver().IsDirectory("/run/udev")) AddMount(discovery, "/run/udev", edits);
+      // Not all of /run/udev: root in a container could use udev's control socket there.
+      constexpr char kUdevDatabase[] = "/run/udev/data";
+      if (discovery.driver().IsDirectory(kUdevDatabase)) AddMount(discovery, kUdevDatabase, edits);
       if (discovery.driver().IsFile("/etc/cufile.json")) {
         AddMount(discovery, "/etc/cufile.json", edits);
       }

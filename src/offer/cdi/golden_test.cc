@@ -137,7 +137,8 @@ TEST_F(GoldenTest, StorageNetworkAndImex) {
   FakeNode& files = node_.files;
   files.Device("/dev/nvidia-fs0", 499, 0);
   files.Device("/dev/nvidia-fs1", 499, 1);
-  files.Directory("/run/udev");
+  files.Directory("/run/udev/data");
+  files.File("/run/udev/control");
   files.File("/etc/cufile.json");
   files.Device("/dev/infiniband/uverbs0", 231, 192);
   files.Device("/dev/infiniband/uverbs1", 231, 193);
