@@ -202,7 +202,6 @@ def test_a_container_has_all_that_nvidias_generator_gives_it(lab, like):
     theirs = ast.literal_eval(node.start(node.from_nvidias_generator(), [lab.base], LOOK).splitlines()[-1])
     libraries = f"/{node.libraries.relative_to(node.root)}"
     assert theirs[f"{libraries}/libcuda.so.1"] == f"link to libcuda.so.{realdriver.version(BRANCH)}"
-    del theirs["/var/run/nvidia-container-devices/void"]  # we mount it only beside volume-mounts
     for way in WAYS[0]:
         assert {key: value for key, value in differences(way).items() if not any(
             re.fullmatch(pattern, key) and value.startswith(start)

@@ -32,8 +32,6 @@ def check_listed(node, added: Added, strategies: list[str], ids: list[str]) -> N
     else:
         assert added.env == {"NVIDIA_VISIBLE_DEVICES": ",".join(ids)}
     listed = {f"{LIST_FOLDER}/{id}" for id in ids} if "volume-mounts" in strategies else set()
-    if cdi and listed:
-        listed.add(f"{LIST_FOLDER}/void")
     driver = node.driver.mounts() if cdi else {}
     assert set(added.mounts) == listed | set(driver)
     for path in listed:

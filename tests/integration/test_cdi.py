@@ -6,6 +6,7 @@ import os
 import shutil
 
 from support.sim.node import GPU, eventually
+from support.sim.pods import edits_of
 
 VENDOR = "k8s.device-plugin.nvidia.com"
 CDI_ONLY = "--device-list-strategy=cdi-cri"
@@ -151,3 +152,16 @@ def test_devices_that_come_late_are_handed_out(node):
     envs = {f"NVIDIA_{name}": "enabled" for name in ("GDS", "MOFED", "GDRCOPY")}
     assert answer(node)["envs"] == envs | {"NVIDIA_VISIBLE_DEVICES": node.uuid(0), "NVIDIA_IMEX_CHANNELS": "0",
                                            "NDP_VISIBLE_DEVICES": node.uuid(0)}
+
+
+def test_each_mount_that_nvidias_runtime_takes_for_a_device_names_a_gpu(node):
+    """Toolkits up to 1.20.1 refuse a container with any other name, such as `void`."""
+    folder = "/var/run/nvidia-container-devices/"
+    node.up("pcie-t4")
+    node.add_device("/dev/gdrdrv", 235, 0)
+    node.start_kubelet()
+    node.start_plugin("--device-list-strategy=volume-mounts,cdi-cri", "--gdrcopy-enabled")
+    node.wait_for(allocatable=4)
+    assert f"{VENDOR}/gdrcopy=all" in names(node)
+    paths = [each["containerPath"] for each in edits_of(node, answer(node))["mounts"]]
+    assert [each for each in paths if each.startswith(folder)] == [folder + node.uuid(0)]

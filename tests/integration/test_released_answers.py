@@ -44,6 +44,10 @@ def then_and_now(node, strategy, kind="k3s with the toolkit"):
 @pytest.mark.parametrize("strategy", ["envvar", "volume-mounts", "cdi-cri", "cdi-annotations", "volume-mounts,cdi-cri"])
 def test_nvidias_strategies_answer_the_same(node, strategy):
     then, now = then_and_now(node, strategy)
+    if strategy == "volume-mounts,cdi-cri":  # 0.14 had a mount that older toolkits take for the name of a GPU
+        edits = then["cdi"]["containerEdits"]
+        edits["mounts"] = [each for each in edits["mounts"]
+                           if each["containerPath"] != "/var/run/nvidia-container-devices/void"]
     assert now == then
 
 

@@ -20,11 +20,7 @@ namespace ndp::cdi {
 namespace {
 
 // Keeps NVIDIA's runtime from putting the GPUs into the container a second time.
-Edits NoSecondInjection(const CdiOptions& options) {
-  Edits edits{.env = {"NVIDIA_VISIBLE_DEVICES=void"}};
-  if (options.mounts_void) edits.mounts = {{"/dev/null", "/var/run/nvidia-container-devices/void"}};
-  return edits;
-}
+Edits NoSecondInjection() { return {.env = {"NVIDIA_VISIBLE_DEVICES=void"}}; }
 
 // The hooks that choose a libcuda, and put `libraries` into the loader's cache.
 void AddLoaderHooks(const Discovery& discovery, const inventory::MachineState& machine,
@@ -178,7 +174,7 @@ Built Build(const CdiOptions& options, const inventory::MachineState& machine,
   if (auto gpus = DiscoverGpuClass(discovery, machine); gpus.ok()) {
     if (options.all_device) AddAllDevice(gpus->devices);
     AddSharesEntries(discovery, gpus->devices);
-    gpus->common.Append(NoSecondInjection(options));
+    gpus->common.Append(NoSecondInjection());
     add(options.gpu_class, std::move(gpus->devices), std::move(gpus->common));
     built.troubles = std::move(gpus->troubles);
   } else {
@@ -188,7 +184,7 @@ Built Build(const CdiOptions& options, const inventory::MachineState& machine,
   add(kImexClass, DiscoverImexChannels(discovery, machine), {});
   for (auto& [device_class, edits] : DiscoverExtraClasses(discovery)) {
     if (edits.empty()) continue;
-    add(device_class, {{.name = "all", .edits = edits}}, NoSecondInjection(options));
+    add(device_class, {{.name = "all", .edits = edits}}, NoSecondInjection());
   }
   built.warnings = discovery.warnings();
   return built;

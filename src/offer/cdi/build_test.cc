@@ -206,8 +206,7 @@ TEST_F(BuildTest, TheDevRootCountsEvenIfTheDriverRootHasNodes) {
   Built built = Run();
   EXPECT_EQ(built.Find("gpu")->devices[0].edits.device_nodes[0].host_path, "");
   EXPECT_THAT(built.Find("gpu")->edits.mounts,
-              Each(Field(&Mount::host_path,
-                         testing::AnyOf("/dev/null", testing::StartsWith("/run/nvidia/driver/")))));
+              Each(Field(&Mount::host_path, testing::StartsWith("/run/nvidia/driver/"))));
 }
 
 // Runtimes follow links on the host, outside the driver's root.
@@ -273,12 +272,11 @@ TEST_F(BuildTest, TegraEntriesMayBePatterns) {
   EXPECT_THAT(spec->devices.at(0).edits.device_nodes,
               ElementsAre(Field(&DeviceNode::path, "/dev/nvmap"),
                           Field(&DeviceNode::path, "/dev/dri/card0")));
-  EXPECT_THAT(
-      spec->edits.mounts,
-      ElementsAre(
-          Field(&Mount::container_path, "/etc/nv_tegra_release"),
-          Field(&Mount::container_path, "/usr/share/vulkan"), Field(&Mount::host_path, "/dev/null"),
-          Field(&Mount::container_path, "/usr/lib/aarch64-linux-gnu/nvidia/libcuda.so.1.1")));
+  EXPECT_THAT(spec->edits.mounts,
+              ElementsAre(Field(&Mount::container_path, "/etc/nv_tegra_release"),
+                          Field(&Mount::container_path, "/usr/share/vulkan"),
+                          Field(&Mount::container_path,
+                                "/usr/lib/aarch64-linux-gnu/nvidia/libcuda.so.1.1")));
   EXPECT_THAT(spec->edits.hooks.at(1).args,
               testing::Contains("nvidia/libcuda.so::/usr/lib/aarch64-linux-gnu/libcuda.so"));
 }

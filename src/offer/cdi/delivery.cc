@@ -496,7 +496,6 @@ CdiOptions OptionsFrom(const config::Settings& settings, const Delivery& deliver
   const NodeFacts& facts = delivery.facts;
   if (!facts.toolkit.hook_path.empty()) options.hook_path = facts.toolkit.hook_path;
   DisableUnknownHooks(facts.toolkit.hook, options);
-  options.mounts_void = delivery.uses(kVolumeMounts);
   // With `auto`, this also holds for the files that only older pods need.
   options.by_mounts =
       !NeedsHooks(facts.platform) && (delivery.may_change || delivery.mounts_driver());

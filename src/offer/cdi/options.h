@@ -70,9 +70,6 @@ struct CdiOptions {
   Layout layout = Layout::kMounts;  // of those paths
   std::vector<Mount> own_mounts;    // with them; see cuda_links.h
   bool hooks_may_fail = false;      // this needs the node's shell
-  // Tells NVIDIA's runtime to skip the mounts of volume-mounts. A pod with its own users does not
-  // start with it, because /dev/null takes no ID mapping.
-  bool mounts_void = true;
 
   bool gds = false;
   bool mofed = false;

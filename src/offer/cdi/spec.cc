@@ -119,9 +119,6 @@ struct SpecFormat {
   static void Fields(auto& io, const Mount& mount) {
     io("hostPath", mount.host_path);
     io("containerPath", mount.container_path);
-    if (mount.host_path == "/dev/null") {  // only its name in the container matters
-      return io("options", doc::Names{"ro", "nosuid", "nodev", "bind"});
-    }
     io("options", mount.socket ? doc::Names{"nosuid", "nodev", "rbind", "rprivate", "noexec"}
                                : doc::Names{"ro", "nosuid", "nodev", "rbind", "rprivate"});
   }
