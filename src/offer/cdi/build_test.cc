@@ -3,6 +3,10 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include <optional>
+#include <utility>
+
+#include "base/text.h"
 #include "testing/cdi_nodes.h"
 
 namespace ndp::cdi {
@@ -254,6 +258,48 @@ TEST_F(BuildTest, TegraHasOneIdWhateverItsName) {
       ASSERT_THAT(Names(built), ElementsAre(name));
       EXPECT_EQ(built.Find("gpu")->devices[0].id, "tegra");
     }
+  }
+}
+
+TEST_F(BuildTest, EachGpuOfATegraGetsOnlyItsOwnNode) {
+  const struct {
+    const char* what;
+    std::vector<std::optional<unsigned>> minors;  // the integrated GPU comes first
+    std::vector<std::string> nodes;               // of each GPU
+  } rows[] = {
+      {"in order", {0U, 1U}, {"/dev/nvidia0 /dev/nvidia2", "/dev/nvidia1"}},
+      {"the card is first", {1U, 0U}, {"/dev/nvidia1 /dev/nvidia2", "/dev/nvidia0"}},
+      {"an Orin", {std::nullopt, 1U}, {"/dev/nvidia0 /dev/nvidia2", "/dev/nvidia1"}},
+      {"two cards", {0U, 1U, 2U}, {"/dev/nvidia0", "/dev/nvidia1", "/dev/nvidia2"}},
+  };
+  FillTegra(node_);
+  AddNvidiaNodes(node_.files, 3);
+  node_.files.File("/etc/nvidia-container-runtime/host-files-for-container.d/l4t.csv",
+                   "dev, /dev/nvidia0\ndev, /dev/nvidia1\ndev, /dev/nvidiactl\n");
+  for (const auto& row : rows) {
+    SCOPED_TRACE(row.what);
+    node_.machine.gpus.clear();
+    for (unsigned index = 0; index < row.minors.size(); ++index) {
+      inventory::Gpu gpu = MakeGpu(index, fmt::format("GPU-{}", index), "", "NVIDIA GPU");
+      gpu.minor = row.minors[index];
+      gpu.device_nodes.clear();
+      if (gpu.minor) gpu.device_nodes.push_back(fmt::format("/dev/nvidia{}", *gpu.minor));
+      node_.machine.gpus.push_back(std::move(gpu));
+    }
+    const Built built = Run();
+    const Spec* spec = built.Find("gpu");
+    ASSERT_NE(spec, nullptr);
+    std::vector<std::string> found;
+    for (const Device& device : spec->devices) {
+      std::vector<std::string> numbered;
+      for (const DeviceNode& node : device.edits.device_nodes) {
+        if (testing::Value(node.path, testing::MatchesRegex("/dev/nvidia[0-9]+"))) {
+          numbered.push_back(node.path);
+        }
+      }
+      found.push_back(Join(numbered, " "));
+    }
+    EXPECT_EQ(found, row.nodes);
   }
 }
 

@@ -112,13 +112,28 @@ Edits TegraCommonEdits(const Discovery& discovery, const inventory::MachineState
   return edits;
 }
 
-Result<Device> IntegratedGpu(const Discovery& discovery, std::vector<std::string> nodes,
-                             std::string name, bool with_discrete) {
-  if (with_discrete) {
-    // The second node is that of the discrete GPU, the third that of the display.
-    std::erase(nodes, "/dev/nvidia1");
-    nodes.emplace_back("/dev/nvidia2");
+bool IsGpuNode(std::string_view path) {
+  constexpr std::string_view kPrefix = "/dev/nvidia";
+  return path.starts_with(kPrefix) && ParseUnsigned(path.substr(kPrefix.size()));
+}
+
+// The CSV files list the nodes of all GPUs. NVML lists the integrated GPU first, but a discrete one
+// can have the lower minor number.
+std::vector<std::string> NodesBesideDiscreteGpus(std::vector<std::string> nodes,
+                                                 const inventory::MachineState& machine) {
+  std::erase_if(nodes, IsGpuNode);
+  // An Orin reports no minor number.
+  nodes.push_back(fmt::format("/dev/nvidia{}", machine.gpus.front().minor.value_or(0)));
+  AppendOnce(nodes, std::string("/dev/nvidia2"));  // of the display, unless a discrete GPU has it
+  for (const inventory::Gpu& gpu : machine.gpus) {
+    if (gpu.index == 0) continue;
+    for (const std::string& node : gpu.device_nodes) std::erase(nodes, node);
   }
+  return nodes;
+}
+
+Result<Device> IntegratedGpu(const Discovery& discovery, const std::vector<std::string>& nodes,
+                             std::string name) {
   Device device{.name = std::move(name)};
   AddExistingNodes(discovery, nodes, device.edits);
   if (!device.edits.empty()) return device;
@@ -129,10 +144,7 @@ Result<Device> DiscreteGpu(const Discovery& discovery, const inventory::Gpu& gpu
                            std::vector<std::string> nodes) {
   NDP_TRY(Device device, MakeGpuDevice(discovery, gpu));
   AddControlNodes(discovery, device.edits);
-  std::erase_if(nodes, [](std::string_view path) {  // of other GPUs
-    constexpr std::string_view kPrefix = "/dev/nvidia";
-    return path.starts_with(kPrefix) && ParseUnsigned(path.substr(kPrefix.size()));
-  });
+  std::erase_if(nodes, IsGpuNode);  // of other GPUs
   AddExistingNodes(discovery, nodes, device.edits);
   return device;
 }
@@ -150,7 +162,8 @@ Result<GpuClass> DiscoverTegra(const Discovery& discovery, const inventory::Mach
   if (!machine.gpus.empty() && !options.tegra_by_id) integrated = machine.gpus.front();
   GpuClass out;
   out.Add(integrated.uuid,
-          IntegratedGpu(discovery, nodes, DeviceName(options.naming, integrated), several));
+          IntegratedGpu(discovery, several ? NodesBesideDiscreteGpus(nodes, machine) : nodes,
+                        DeviceName(options.naming, integrated)));
   for (const inventory::Gpu& gpu : machine.gpus) {
     if (several && gpu.index != 0) out.Add(gpu.uuid, DiscreteGpu(discovery, gpu, nodes));
   }
