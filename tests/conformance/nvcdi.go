@@ -187,7 +187,7 @@ func (c *comparison) theirs() (map[string][]byte, error) {
 }
 
 // ours runs the plugin until it has written the file of the GPUs. There is no kubelet: the files are
-// written before one is looked for. Only beside volume-mounts do they have NVIDIA's mount of /dev/null.
+// written before one is looked for.
 func (c *comparison) ours() map[string][]byte {
 	c.t.Helper()
 	folder := c.folder()

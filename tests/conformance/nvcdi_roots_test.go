@@ -14,17 +14,6 @@ import (
 
 const driverContainer = "/run/nvidia/driver"
 
-var movedDevNull = difference{"NVIDIA's plugin moves /dev/null to a root that may not have it",
-	func(theirs *specs.Spec) bool {
-		for _, mount := range theirs.ContainerEdits.Mounts {
-			if mount.HostPath != os.DevNull && strings.HasSuffix(mount.HostPath, os.DevNull) {
-				mount.HostPath = os.DevNull
-				return true
-			}
-		}
-		return false
-	}}
-
 func TestNVIDIAsSpecOfADriverContainer(t *testing.T) {
 	onNode(t, "driver-container", func(n *node) {
 		compare := func(t *testing.T, args ...string) *comparison {
@@ -91,8 +80,7 @@ func TestNVIDIAsSpecOfAHostWithItsDriverElsewhere(t *testing.T) {
 					}
 				})
 				return changed
-			}},
-			movedDevNull)
+			}})
 	})
 }
 
@@ -108,11 +96,7 @@ func TestNVIDIAsSpecOnGKE(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				c := n.newComparison(t, args...)
 				c.driverRoot = filepath.Join(c.host, there)
-				if name == "nodes of the host" {
-					c.same()
-				} else {
-					c.same(movedDevNull)
-				}
+				c.same()
 			})
 		}
 	})
