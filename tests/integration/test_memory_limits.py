@@ -24,6 +24,7 @@ from support.sim.memory_limits import (
 from support.sim.node import BIN, GPU, eventually, quick
 from support.sim.node_kinds import HOOKS, KINDS, NEW, TOOLKIT
 from support.sim.pods import APIS, Instance, edits_of, has_limit
+from support.sim.runtime import stop_runtimes
 
 
 def limits(node, *ids):
@@ -125,6 +126,49 @@ def shares(**entry):
 
 def is_ready(ndp):
     return ndp.plugin.get("/readyz")[0] == 200
+
+
+def up_with_nvidias_runtime_as_default(node, hooks=f"{HOOKS} {HOOK}"):
+    kind = KINDS["EKS with Amazon Linux 2023"]
+    dataclasses.replace(kind, files=kind.files | {"usr/bin/nvidia-ctk": hooks}).up(node)
+    node.sim("driver upgrade", "--version", "615.20.01")
+
+
+def test_auto_uses_cdi_while_shares_have_a_limit(node):
+    def until_strategy(name):
+        eventually(lambda: ndp.way()["strategy"] == name, f"the strategy is {name}")
+        ndp.serve(16)
+
+    up_with_nvidias_runtime_as_default(node)
+    ndp = Instance(node, "device-plugin", config=quick() | config("auto")).serve(16)
+    until_strategy("envvar")
+    ndp.admit("before", "")
+    node.write_config(quick() | config("auto", memoryLimit="3Gi"))
+    until_strategy("cdi-mounts")
+    limited = ndp.admit("limited", "")
+    assert has_limit(edits_of(node, limited)) and "memoryLimit needs CDI" in str(ndp.way())
+
+    node.write_config(quick() | config("auto"))
+    until_strategy("envvar")
+    assert has_limit(edits_of(node, limited)), "its container can restart"
+    assert not ndp.plugin.conditions(reason="OutdatedAllocation")
+
+
+def test_auto_keeps_envvar_if_the_toolkit_has_no_limits(node):
+    """The file serves a fleet, and limits a resource that this node lacks."""
+    up_with_nvidias_runtime_as_default(node, hooks=HOOKS)
+    ndp = Instance(node, "device-plugin", config=config("auto", name="nvidia.com/mig-7g.80gb", memoryLimit="20Gi"))
+    ndp.serve(4)
+    eventually(lambda: "containerd" in str(ndp.way()), "the runtime has answered")
+    assert ndp.way()["strategy"] == "envvar"
+
+
+def test_auto_blames_a_runtime_that_does_not_answer(node):
+    up_with_toolkit(node, "615.20.01")
+    stop_runtimes(node.root)
+    ndp = Instance(node, "device-plugin", config=config("auto", memoryLimit="3Gi"))
+    (condition,) = eventually(lambda: ndp.plugin.conditions(reason=REASON, blocks=True), "the shares are withheld")
+    assert "no container runtime has answered" in condition["message"] and "strategy" not in condition["message"]
 
 
 @pytest.mark.parametrize("api", APIS)

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include <optional>
 #include <string_view>
 #include <utility>
 
@@ -95,10 +96,22 @@ std::string WhyOnlyMounts(const config::Settings& settings, const Toolkit& toolk
   return WhyNoHook(toolkit);
 }
 
+// Whether the settings limit time-sliced shares, and the toolkit can apply that through CDI. One
+// file can serve a fleet, so a node whose toolkit cannot do so keeps its strategy.
+bool WantsCdiForLimits(const config::Settings& settings, const NodeFacts& facts) {
+  const std::optional<HookProgram>& hook = facts.toolkit.hook;
+  return LimitsTimeSlicedShares(settings) && !NeedsHooks(facts.platform) && hook &&
+         hook->host_has_shell && !hook->lacks.contains(kMemoryLimitsHook) &&
+         CdiOptions{.disabled_hooks = settings.cdi.disabled_hooks}.uses_hook(kMemoryLimitsHook);
+}
+
 void ChooseAutomatically(const config::Settings& settings, Delivery& delivery) {
   const NodeFacts& facts = delivery.facts;
-  const std::string no_variable = WhyNotByVariable(facts);
   const std::string no_cdi = WhyNotByCdi(settings, facts);
+  std::string no_variable = WhyNotByVariable(facts);
+  if (no_variable.empty() && no_cdi.empty() && WantsCdiForLimits(settings, facts)) {
+    no_variable = "memoryLimit needs CDI";
+  }
   if (no_variable.empty()) {
     delivery.strategies = {kEnvvar};
     delivery.why = facts.injected == kYes

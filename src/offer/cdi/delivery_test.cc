@@ -62,6 +62,61 @@ TEST(ChooseDeliveryTest, AutoTakesTheFirstWayThatWorks) {
   }
 }
 
+TEST(ChooseDeliveryTest, AutoPrefersCdiOnlyIfItAppliesAMemoryLimit) {
+  using config::Settings;
+  const struct {
+    const char* what;
+    std::function<void(Settings&, NodeFacts&)> change;
+    const char* strategy;
+  } rows[] = {
+      {"the usual case", [](Settings&, NodeFacts&) {}, "cdi-mounts"},
+      {"no limit", [](Settings& s, NodeFacts&) { s.sharing.resources[0].memory_limit.reset(); },
+       "envvar"},
+      {"the limit of MPS",
+       [](Settings& s, NodeFacts&) { s.sharing.strategy = config::SharingStrategy::kMps; },
+       "envvar"},
+      {"a limit in the fallback of MPS",
+       [](Settings& s, NodeFacts&) {
+         const config::Sharing sliced = s.sharing;
+         s.sharing.strategy = config::SharingStrategy::kMps;
+         s.sharing.fallback.push_back(sliced);
+       },
+       "cdi-mounts"},
+      {"only claims have limits",
+       [](Settings& s, NodeFacts&) {
+         s.sharing.resources.clear();
+         s.dra.memory_shares = true;
+       },
+       "envvar"},
+      {"a disabled hook",
+       [](Settings& s, NodeFacts&) { s.cdi.disabled_hooks.emplace(kMemoryLimitsHook); }, "envvar"},
+      {"an old toolkit",
+       [](Settings&, NodeFacts& f) { f.toolkit.hook = HookProgram{.lacks = {kMemoryLimitsHook}}; },
+       "envvar"},
+      {"no shell",
+       [](Settings&, NodeFacts& f) { f.toolkit.hook = HookProgram{.host_has_shell = false}; },
+       "envvar"},
+      {"CDI is off", [](Settings&, NodeFacts& f) { f.runtime.cdi = Fact::kNo; }, "envvar"},
+      {"no runtime has answered", [](Settings&, NodeFacts& f) { f.runtime = {}; }, "envvar"},
+      {"Tegra", [](Settings&, NodeFacts& f) { f.platform = inventory::Platform::kTegra; },
+       "envvar"},
+      {"a configured strategy",
+       [](Settings& s, NodeFacts&) {
+         s.plugin.device_list_strategies = {config::DeviceListStrategy::kEnvvar};
+       },
+       "envvar"},
+  };
+  for (const auto& row : rows) {
+    Settings settings;
+    settings.plugin.device_list_strategies = {config::DeviceListStrategy::kAuto};
+    settings.sharing.strategy = config::SharingStrategy::kTimeSlicing;
+    settings.sharing.resources.emplace_back().memory_limit = 1U << 30U;
+    NodeFacts facts = NodeWithToolkit();
+    row.change(settings, facts);
+    EXPECT_EQ(ChooseDelivery(settings, facts).name(), row.strategy) << row.what;
+  }
+}
+
 TEST(CompatDirectoryTest, IsOnlyForListedGpusAndBranches) {
   const struct {
     unsigned brand;

@@ -227,15 +227,18 @@ void ReadCgroups(const os::HostFs& host, const std::optional<os::HostFs>& node, 
 
 }  // namespace
 
-bool MayLimitMemory(const config::Settings& settings) {
+bool LimitsTimeSlicedShares(const config::Settings& settings) {
   const auto has_limit = [](const config::Sharing& sharing) {
     return sharing.strategy == config::SharingStrategy::kTimeSlicing &&
            std::ranges::any_of(sharing.resources, [](const config::SharedResource& each) {
              return each.memory_limit.has_value();
            });
   };
-  return settings.dra.memory_shares || has_limit(settings.sharing) ||
-         std::ranges::any_of(settings.sharing.fallback, has_limit);
+  return has_limit(settings.sharing) || std::ranges::any_of(settings.sharing.fallback, has_limit);
+}
+
+bool MayLimitMemory(const config::Settings& settings) {
+  return settings.dra.memory_shares || LimitsTimeSlicedShares(settings);
 }
 
 std::vector<std::string> PossibleNodeRoots(const config::Common& common) {

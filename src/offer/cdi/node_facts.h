@@ -92,6 +92,8 @@ class NodeFactsReader {
   std::optional<Libraries> libraries_;
 };
 
+// Whether these settings have a memoryLimit for time-sliced shares of any resource.
+bool LimitsTimeSlicedShares(const config::Settings& settings);
 // Whether these settings can give a container a memory limit, which needs persistence mode.
 bool MayLimitMemory(const config::Settings& settings);
 
