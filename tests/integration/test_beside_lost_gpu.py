@@ -73,9 +73,44 @@ def test_an_error_without_a_lost_gpu_withholds_nothing(node):
     polls(node)
     assert ndp.offered() == 3
     lose(node, ndp, offered=0)
-    node.sim("gpu --gpu 3 --state ok")
-    node.ndp("health", "clear", "all")
-    ndp.serve(4)
+
+
+@pytest.mark.parametrize("how", ["clear", "exclude"])
+def test_the_others_stay_withheld_until_uvm_opens_again(node, how):
+    up(node)
+    lost = node.uuid(3)
+    ndp = start(node).serve(4)
+    node.sim("driver uvm-error")
+    lose(node, ndp, offered=0)
+    seen = len(node.lists())
+    if how == "clear":
+        node.sim("gpu --gpu 3 --state ok")
+        node.ndp("health", "clear", "all")
+    else:
+        node.write_config(quick() | {"devices": {"exclude": [lost]}})
+    eventually(lambda: not ndp.plugin.conditions(gpu=lost, blocks=True), "no GPU counts as lost")
+    polls(node)
+    assert ndp.plugin.conditions(reason=REASON) and ndp.offered() == 0
+    assert not any(each["healthy"] for each in node.lists()[seen:])
+
+    node.sim("driver upgrade", "--version", "575.57.08")  # that reloads the module
+    ndp.serve(4 if how == "clear" else 3)
+
+
+@pytest.mark.parametrize("state", ["unlisted", "unreadable"])
+def test_a_gpu_that_was_lost_before_the_start_counts_too(node, state):
+    up(node)
+    if state == "unlisted":
+        earlier = start(node).serve(4)
+        eventually((node.kubelet_dir / ".ndp-gpus").exists, "the GPUs are stored")
+        earlier.plugin.stop()
+        node.sim("gpu --gpu 3 --remove")
+    else:
+        node.sim("function --function nvmlDeviceGetUUID --gpu 3 --error unknown")
+    node.sim("driver uvm-error")
+    ndp = start(node)
+    eventually(lambda: ndp.plugin.conditions(reason=REASON), "the other GPUs are withheld")
+    ndp.serve(0)
 
 
 def replace_node_of_uvm(node):
@@ -114,6 +149,21 @@ def test_an_open_that_hangs_changes_nothing_and_none_begins_while_the_driver_is_
     ndp = start(node, env={}).serve(2)
     assert not is_being_opened(fifo)
     node.ndp("resume")
+    eventually(lambda: is_being_opened(fifo), "it opens the file again")
+
+
+def test_an_open_that_succeeds_is_repeated_before_the_next_poll(node):
+    """nvidia-uvm can fail some seconds after the loss, when the GPU's program ends."""
+    up(node)
+    fifo = replace_node_of_uvm(node)
+    os.mkfifo(fifo)
+    ndp = Instance(node, "device-plugin", "--device-list-strategy=auto", config=quick(polling={"interval": "1h"}))
+    ndp.serve(4)
+    node.await_events()
+    node.xid(3, 79)
+    eventually(lambda: is_being_opened(fifo), "the first open succeeds")
+    os.mkfifo(node.dir / "next")
+    (node.dir / "next").rename(fifo)  # the first open may still hold the other one
     eventually(lambda: is_being_opened(fifo), "it opens the file again")
 
 

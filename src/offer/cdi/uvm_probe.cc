@@ -15,11 +15,16 @@ namespace {
 constexpr char kUvmDevice[] = "/dev/nvidia-uvm";
 // The first device list waits this long, so that a restart does not advertise the GPUs again.
 constexpr Duration kFirstOpenPatience = std::chrono::seconds(1);
+// nvidia-uvm can fail some seconds after the loss, when the GPU's program ends.
+constexpr Duration kLongestPauseWhileOpen = std::chrono::seconds(5);
 
-// Unlike for NVIDIA's hook, it does not matter whether the driver still lists the GPU.
+// Unlike for NVIDIA's hook, it does not matter whether the driver still lists the GPU. A GPU that
+// was lost before this process started may only be missing or unreadable.
 bool HasLostGpu(const resources::Inputs& in) {
   const auto is_loss = [](const Condition& each) {
-    return each.blocks && (each.reason == Reason::kGpuLost || each.reason == Reason::Xid(79));
+    return each.blocks &&
+           (each.reason == Reason::kGpuLost || each.reason == Reason::Xid(79) ||
+            each.reason == Reason::kGpuMissing || each.reason == Reason::kGpuUnreadable);
   };
   return std::ranges::any_of(in.machine->unreadable, &inventory::UnreadableGpu::lost) ||
          std::ranges::any_of(in.conditions.Of(ConditionSource::kGpu), is_loss);
@@ -29,12 +34,12 @@ bool HasLostGpu(const resources::Inputs& in) {
 
 std::optional<Condition> UvmProbe::Update(const resources::Inputs& in, const os::HostFs& devices,
                                           bool is_released) {
-  if (!HasLostGpu(in)) {
-    refuses_ = false;
-    return std::nullopt;
-  }
-  if (!is_released && open_ == nullptr && !pause_ && in.machine->device_nodes.contains(kUvmDevice))
+  // Only an open that succeeds ends a refusal. Clearing or excluding the GPU does not.
+  if (!refuses_ && !HasLostGpu(in)) return std::nullopt;
+  if (!is_released && open_ == nullptr && !pause_ &&
+      in.machine->device_nodes.contains(kUvmDevice)) {
     Open(devices, in.settings.health.polling.interval);
+  }
   if (!refuses_) return std::nullopt;
   // Not a fault of the other GPUs, because their running pods may be unharmed.
   return Condition{.reason = Reason::kBesideLostGpu,
@@ -68,6 +73,7 @@ void UvmProbe::OnAnswer(int error, Duration interval) {
   first_answer_.Cancel();
   // Other errors, such as a missing permission, say nothing about the module.
   if (error == 0 || error == EIO) refuses_ = error == EIO;
+  if (error == 0) interval = std::min(interval, kLongestPauseWhileOpen);
   pause_ = context_.loop.After(interval, [this] {
     pause_.Cancel();
     context_.changed();

@@ -21,9 +21,9 @@ class UvmProbe {
   UvmProbe(const UvmProbe&) = delete;
   UvmProbe& operator=(const UvmProbe&) = delete;
 
-  // Returns BesideLostGpu if a GPU is lost and the last conclusive open has failed with EIO. Only
-  // while a GPU is lost and the driver is not released, a worker opens /dev/nvidia-uvm below
-  // `devices`, once per polling interval. No other open begins while one hangs.
+  // Returns BesideLostGpu if the last conclusive open has failed with EIO. While that is so or a
+  // GPU is lost, and unless the driver is released, a worker regularly opens /dev/nvidia-uvm below
+  // `devices`. No other open begins while one hangs.
   std::optional<Condition> Update(const resources::Inputs& in, const os::HostFs& devices,
                                   bool is_released);
   // Whether the first open of this process has begun a moment ago, and has not returned.
