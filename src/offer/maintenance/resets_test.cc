@@ -525,6 +525,36 @@ TEST(ResetsTest, AFailureIsShownForAnHourOrWhileItMatters) {
   }
 }
 
+TEST(ResetsTest, AfterAFailureAnotherResetIsAdvisedUnlessTheGpuMustBeReplaced) {
+  const ResetRow rows[] = {
+      {"no fault", [](auto&) {},
+       "remove the cause; then run: ndp reset <GPU>; or drain and reboot the node"},
+      {"it needs a reset", [](auto& s) { s.Break(Reason::Xid(48)); },
+       "remove the cause; then reset the GPU again; or drain and reboot the node"},
+      {"it must be replaced too",
+       [](auto& s) {
+         s.Break(Reason::Xid(48));
+         s.Add(Condition{.target = {.gpu = "GPU-0"},
+                         .reason = Reason::kMemoryUnrepairable,
+                         .next_step = "replace it",
+                         .blocks = true,
+                         .remedy = Remedy::kReplace});
+       },
+       "replace it"},
+  };
+  for (const ResetRow& row : rows) {
+    ResetScene scene;
+    scene.settings.health.recovery.auto_reset = false;
+    scene.record.error = "no";
+    scene.EndLastReset(ResetState::kFailed, 1s);
+    row.change(scene);
+    EXPECT_THAT(scene.After(0s), HasSubstr("the last reset has failed")) << row.what;
+    EXPECT_THAT(scene.actions.conditions,
+                testing::Contains(testing::Field(&Condition::next_step, std::string(row.outcome))))
+        << row.what;
+  }
+}
+
 TEST(ResetsTest, OnlyAWholeGpuThatTheDriverCanReadCanBeNamed) {
   inventory::MachineState machine = TestMachine({TestGpu(0), TestMigGpu(1, {"7g.40gb"})});
   machine.unreadable = {{.index = 2}};
