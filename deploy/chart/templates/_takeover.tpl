@@ -108,7 +108,9 @@ its affinity. A copy of that affinity which excludes some nodes is a choice, as 
 {{/* Of a Node: has the word `allocatable` if some of its GPUs are, and `withheld` if some are not. */}}
 {{- define "ndp.gpuStates" -}}
 {{- range $name, $capacity := dig "status" "capacity" dict . -}}
-  {{- if and (hasPrefix "nvidia.com/" $name) (not (regexMatch "hostdev|rdma|sriov|mlnx|/roce|nvswitch" $name)) -}}
+  {{- /* Network cards can have any name under nvidia.com, so a renamed GPU is recognised by its product label. */ -}}
+  {{- if or (regexMatch `^nvidia\.com/(gpu([._-].*)?|mig-.*|[pv]gpu|.*\.shared)$` $name)
+        (and (hasPrefix "nvidia.com/" $name) (dig "metadata" "labels" (print $name ".product") "" $)) -}}
     {{- $allocatable := dig "status" "allocatable" $name $capacity $ | toString -}}
     {{- if ne $allocatable "0" }} allocatable{{ end -}}
     {{- if ne $allocatable (toString $capacity) }} withheld{{ end -}}
