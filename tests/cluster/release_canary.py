@@ -84,8 +84,10 @@ def try_separate_release(cluster, admin, remove, restore, daemonset):
         follow_twice(admin, "cat >canary.yaml")
         follow_twice(admin, remove, DAEMONSET=daemonset)
         eventually(lambda: daemonset not in follow(admin, "NAMESPACE get pods"), "NVIDIA's pod is gone", 180, pause=0.1)
-        follow_twice(admin, "--install ndp-canary")
-        assert "Add -f canary.yaml" in follow(admin, "--install ndp-canary", ok=False, **{" -f canary.yaml": ""})
+        follow(admin, "NAMESPACE install ndp-canary")
+        assert "still in use" in follow(admin, "NAMESPACE install ndp-canary", ok=False)
+        follow(admin, "upgrade ndp-canary")
+        assert "Add -f canary.yaml" in follow(admin, "upgrade ndp-canary", ok=False, **{" -f canary.yaml": ""})
         check_canary(cluster, admin)
         for step in "uninstall ndp-canary", restore, "ndp.canary-":
             follow_twice(admin, step, DAEMONSET=daemonset)

@@ -9,7 +9,7 @@ from support.cluster.cluster import DAEMONSETS
 from support.cluster.listing_plugin import ListingPlugin
 from support.cluster.nvidias import SYSTEM, image_of_other_plugin
 from support.cluster.observe_guide import GUIDE, follow, follow_twice, printed
-from support.manual import install_command, samples
+from support.manual import install_command, samples, upgrade_command
 from support.sim.node import GPU, eventually, quick
 from support.sim.observer import warn_often
 
@@ -89,14 +89,14 @@ def test_the_guide_reports_a_shared_broken_gpu_and_a_fault_that_has_cleared(clus
 
 
 def test_the_overview_names_a_new_pod_that_does_not_start(cluster, admin):
-    def upgrade(more="", **values):
+    def helm(command, **values):
         (admin.folder / "ndp-values.yaml").write_text(json.dumps({"deviceListStrategy": "envvar", **values}))
-        return admin.run(f"{install_command()} {more}")
+        return admin.run(command)
 
-    assert "already advertises" not in upgrade()
+    assert "already advertises" not in helm(install_command())
     cluster.rolled_out()
-    upgrade("--set image.tag=typo,image.pullPolicy=Never")
+    helm(f"{upgrade_command()} --set image.tag=typo,image.pullPolicy=Never")
     until_printed(admin, "kubectl ndp", "does not start: its image cannot be pulled")
-    upgrade(config={"map": {"default": SLICES.replace("replicas", "replica")}})
+    helm(upgrade_command(), config={"map": {"default": SLICES.replace("replicas", "replica")}})
     until_printed(admin, "kubectl ndp", "does not start", "replica")
     assert cluster.offered_gpus() == 16

@@ -36,7 +36,7 @@ def test_the_readme_installs_another_image_after_a_change(clone, tmp_path):
         def push():
             said = output("make", "-o", "build", *make, cwd=clone, env=env)
             assert "docs/install.md" in said and "helm " not in said
-            (image,) = images(output(HELM, "template", *helm[2:], cwd=clone))
+            (image,) = images(output(HELM, "template", *helm[1:], cwd=clone))
             tag = f"{host}/team/ndp:{VERSION}"
             assert image == f"{tag}@sha256:{hashlib.sha256(fetch_manifest(tag, env).encode()).hexdigest()}"
             return image
@@ -93,8 +93,9 @@ def test_a_tag_is_published_under_the_name_of_its_repository(clone, tmp_path):
         output(*command, cwd=clone, env=env)
 
         notes = (clone / re.search(r"--notes-file (\S+)", workflow)[1]).read_text()
-        install = [*re.search(r"helm upgrade --install (.*)", notes)[1].split(), "--plain-http"]
-        install.remove("--reset-values")  # `helm template` has no old values
+        (arguments,) = re.findall(r"helm install (.*)", notes)
+        assert re.findall(r"helm upgrade (.*)", notes) == [f"{arguments} --reset-values"]
+        install = [*arguments.split(), "--plain-http"]
         output("sh", "-c", re.search(r"touch .*", notes)[0], cwd=clone)
         image = f"{host}/some-one/fork/ndp:{VERSION}"
         # Values that were written for NVIDIA's chart get the published image too.

@@ -39,7 +39,7 @@ def blocks(page: str | pathlib.Path) -> list[str]:
 
 def install_command() -> str:
     """The README's command for a first installation."""
-    (command,) = re.findall(r"^helm upgrade .*", (ROOT / "README.md").read_text(), re.MULTILINE)
+    (command,) = re.findall(r"^helm install .*", (ROOT / "README.md").read_text(), re.MULTILINE)
     return str(command)
 
 

@@ -66,7 +66,7 @@ base_runtime_spec = "{self.dir}/spec.json"
         return path
 
     def install(self, release: str, **values: object) -> str:
-        """As the README does. Helm 3.9 has no --set-json."""
+        """Installs or upgrades the chart. Helm 3.9 has no --set-json."""
         file = self.dir / "ndp-values.yaml"
         file.write_text(json.dumps(values))
         return self.helm("upgrade", "--install", release, str(CHART), "-f", str(file))

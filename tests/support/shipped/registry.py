@@ -41,13 +41,13 @@ def running_registry(folder: pathlib.Path, with_password: bool = False) -> Itera
 
 
 def readme_commands(registry: str, folder: pathlib.Path) -> tuple[list[str], list[str]]:
-    """The arguments of the README's `make push` and of its `helm upgrade --install`.
+    """The arguments of the README's `make push` and of its `helm install`.
 
     The values file is created in `folder`, because the clone may have that of a real cluster.
     """
     readme = (ROOT / "README.md").read_text()
     make = re.search(r"^make (push [^#\n]*)", readme, re.MULTILINE)[1]
-    helm = re.search(r"^helm (upgrade --install [^#\n]*)", readme, re.MULTILINE)[1]
+    helm = re.search(r"^helm (install [^#\n]*)", readme, re.MULTILINE)[1]
     values = folder / re.search(r"^touch (.*)", readme, re.MULTILINE)[1]
     values.touch()
     return (re.sub(r"REGISTRY=\S+", f"REGISTRY={registry}", make).split(),
