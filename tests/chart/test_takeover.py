@@ -10,7 +10,7 @@ import yaml
 
 from support import ROOT
 from support.shipped.chart import ANY_NODE, CHART, NAME, Release
-from support.shipped.lookups import api_server
+from support.shipped.lookups import api_server, discovery
 
 GPU = "nvidia.com/gpu"
 PRESENT = {f"{GPU}.present": "true"}
@@ -30,15 +30,18 @@ def refusal(tmp_path, monkeypatch):
     """Helm's error for these values in a cluster with these nodes and objects, or an empty string."""
     monkeypatch.setenv("KUBECACHEDIR", str(tmp_path))
 
-    def render(values, *options, nodes=(), objects=()):
+    def render(values, *options, nodes=(), objects=(), dra_version="v1"):
         def of(kind):
             return [each for each in objects if each["kind"] == kind]
 
         answers.clear()
-        answers.update(discovery)
+        answers.update(discovery(dra_version))
+        answers["/version"] = {"gitVersion": "v1.36.0"}
         answers["/api/v1/nodes"] = {"apiVersion": "v1", "kind": "NodeList", "items": nodes}
         answers[BINDINGS] = {"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBindingList",
                              "items": of("ClusterRoleBinding")}
+        answers[f"/apis/resource.k8s.io/{dra_version}/resourceslices"] = {
+            "apiVersion": f"resource.k8s.io/{dra_version}", "kind": "ResourceSliceList", "items": of("ResourceSlice")}
         for group, kind in ("/apis/apps/v1", "DaemonSet"), ("/api/v1", "ConfigMap"):
             for each in of(kind):
                 metadata = each["metadata"]
@@ -52,7 +55,6 @@ def refusal(tmp_path, monkeypatch):
         return ""
 
     with api_server(tmp_path) as (answers, connection):
-        discovery = dict(answers)
         yield render
 
 
@@ -144,6 +146,43 @@ def test_an_installation_on_the_node_of_another_plugin_is_refused(refusal, scene
 def test_a_node_that_gets_no_ndp_or_is_chosen_refuses_no_installation(refusal, scene):
     values, served = NO_TAKEOVERS[scene]
     assert refusal(values, nodes=[served]) == ""
+
+
+def resource_slice(**spec):
+    return {"kind": "ResourceSlice", "metadata": {"name": "s"},
+            "spec": {"driver": "gpu.nvidia.com", "nodeName": "n1", "devices": [{"name": "gpu-0"}]} | spec}
+
+
+@pytest.mark.parametrize("version", ["v1", "v1beta2", "v1beta1"])
+@pytest.mark.parametrize(("values", "labels"), [({}, PRESENT), (FINDER, {})])
+def test_an_installation_on_the_node_of_a_dra_driver_is_refused(refusal, version, values, labels):
+    nodes = [node(labels, name, "cpu") for name in ("n1", "n2")]
+    said = refusal(values, nodes=nodes, objects=[resource_slice(), resource_slice()], dra_version=version)
+    assert "a DRA driver already publishes the GPUs of 1 node(s): n1." in said and "docs/migrate.md" in said
+
+
+NO_DRA_CONFLICTS = {
+    "only ComputeDomains": ({}, PRESENT, resource_slice(driver="compute-domain.nvidia.com")),
+    "no devices": ({}, PRESENT, resource_slice(devices=None)),
+    "a deleted node": ({}, PRESENT, resource_slice(nodeName="n2")),
+    "no node": ({}, PRESENT, resource_slice(nodeName=None, allNodes=True)),
+    "no GPU label": ({}, {}, resource_slice()),
+    "ndp waits for the driver": ({"api": "dra"}, PRESENT, resource_slice()),
+    "ndp sees the driver": ({"dra": {"enabled": True}}, PRESENT, resource_slice()),
+    "a migration": (ANY_NODE, PRESENT | {"kubernetes.io/os": "linux"}, resource_slice()),
+}
+
+
+@pytest.mark.parametrize("scene", NO_DRA_CONFLICTS)
+def test_other_resource_slices_or_values_refuse_no_installation(refusal, scene):
+    values, labels, published = NO_DRA_CONFLICTS[scene]
+    assert refusal(values, nodes=[node(labels, resource="cpu")], objects=[published]) == ""
+
+
+def test_a_cluster_without_dra_or_an_upgrade_needs_no_resource_slices(refusal):
+    nodes = [node(resource="cpu")]
+    assert refusal({}, nodes=nodes, dra_version="") == ""
+    assert refusal({}, "--is-upgrade", nodes=nodes, objects=[resource_slice()]) == ""
 
 
 def installed(values, release="r", namespace="gpus", chart=CHART):

@@ -23,6 +23,7 @@ from support.cluster.pods import uuids_in
 from support.cluster.quotas import exceeds_quota, set_quota, start_counting
 from support.containers import image
 from support.containers.node import KUBELET_ROOT, PROGRAMS
+from support.manual import install_command
 from support.sim.dra import CLUSTER
 from support.sim.node import BIN, GPU, eventually
 
@@ -192,6 +193,12 @@ def check_the_printed_lines_close_the_gaps(cluster, problem):
     cluster.api("PATCH", f"{QUOTAS}/gpus", {"spec": {"hard": yaml.safe_load(lines.removesuffix("."))}})
     start_counting(cluster)
     eventually(lambda: all(exceeds_quota(cluster, deviceClassName=name) for name in classes), "the new lines count")
+
+
+def test_the_first_installation_is_refused_beside_the_driver(cluster, admin, other):
+    said = admin.run(f"touch ndp-values.yaml; {install_command()}", ok=False)
+    assert "a DRA driver already publishes the GPUs of 1 node(s): node." in said
+    assert cluster.helm("list", "--short").split() == ["nvidia"]
 
 
 def test_pods_keep_their_gpus_when_ndp_takes_over_and_gives_back(cluster, admin, other):

@@ -11,6 +11,7 @@ Flux cannot answer a question, so values that state a choice are always accepted
   {{- else if and .Release.IsInstall .Values.agent.enabled -}}
     {{- include "ndp.refuseSecondRelease" . -}}
     {{- include "ndp.refuseOtherPlugin" . -}}
+    {{- include "ndp.refuseDraDriver" . -}}
   {{- end -}}
 {{- end -}}
 {{- end }}
@@ -92,6 +93,33 @@ nodes. If it has none, its pool may be scaled to zero.
   {{- end -}}
   {{- with $served -}}
     {{- fail (printf "nodeSelector: another plugin already advertises GPUs on %d node(s): %s. To try ndp beside it, see docs/observe.md. To replace it, see docs/migrate.md. If you have just uninstalled that plugin or ndp, retry when these nodes have no allocatable GPUs. Otherwise choose ndp's nodes with a nodeSelector; {kubernetes.io/os: linux} selects all" (len .) (sortAlpha . | join " " | abbrev 200)) -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* NVIDIA's DRA driver makes no GPUs allocatable. Only with DRA can the plugin see that driver, and wait for it. */}}
+{{- define "ndp.refuseDraDriver" -}}
+{{- $api := "" -}}
+{{- range list "resource.k8s.io/v1beta1" "resource.k8s.io/v1beta2" "resource.k8s.io/v1" -}}
+  {{- if $.Capabilities.APIVersions.Has (print . "/ResourceSlice") }}{{ $api = . }}{{ end -}}
+{{- end -}}
+{{- if and $api (not .Ndp.dra) (include "ndp.hasDefaultPlacement" .Values) -}}
+  {{- $with_slices := dict -}}
+  {{- range (lookup $api "ResourceSlice" "" "").items -}}
+    {{- if and (eq .spec.driver "gpu.nvidia.com") .spec.nodeName .spec.devices -}}
+      {{- $_ := set $with_slices .spec.nodeName true -}}
+    {{- end -}}
+  {{- end -}}
+  {{- $served := list -}}
+  {{- if $with_slices -}}
+    {{- range (lookup "v1" "Node" "" "").items -}}
+      {{- if hasKey $with_slices .metadata.name -}}
+        {{- if include "ndp.getsPlugin" (list $ .) }}{{ $served = append $served .metadata.name }}{{ end -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
+  {{- with $served -}}
+    {{- fail (printf "nodeSelector: a DRA driver already publishes the GPUs of %d node(s): %s. Claims and plain pods could get the same GPU. To replace that driver, see docs/migrate.md. If you have uninstalled that driver or ndp, delete the remaining ResourceSlices of gpu.nvidia.com. Otherwise set a nodeSelector that selects only other nodes" (len .) (sortAlpha . | join " " | abbrev 200)) -}}
   {{- end -}}
 {{- end -}}
 {{- end }}

@@ -398,6 +398,9 @@ class Cluster(RealNode):
             self.api("DELETE", f"{DAEMONSETS}/{daemonset}")
         # After a restart of the API server, the garbage collector can take a minute to connect again.
         eventually(lambda: not self.names("/api/v1/namespaces/kube-system/pods"), "the plugins are gone", 180)
+        # Helm refuses an installation beside these, and the kubelet deletes them only after a delay.
+        if "/apis/resource.k8s.io/v1" in self.api("GET", "/")["paths"]:
+            self.api("DELETE", f"/apis/resource.k8s.io/v1/resourceslices?fieldSelector=spec.nodeName%3D{self.name}")
         for path in pathlib.Path("/var/run/cdi").glob("*"):
             path.unlink()
         assert not crashes

@@ -9,17 +9,18 @@ from collections.abc import Iterator
 from typing import Any
 
 
-def _discovery() -> dict[str, Any]:
-    """What Helm asks an API server before it renders, by path."""
+def discovery(dra_version: str = "v1") -> dict[str, Any]:
+    """What Helm asks an API server before it renders, by path. Without `dra_version`, the server has no DRA."""
     kinds = {
         "/api/v1": "Node Pod ServiceAccount ConfigMap",
         "/apis/apps/v1": "DaemonSet",
-        "/apis/resource.k8s.io/v1": "ResourceClaim DeviceClass",
         "/apis/rbac.authorization.k8s.io/v1": "Role RoleBinding ClusterRole ClusterRoleBinding",
         "/apis/admissionregistration.k8s.io/v1": "ValidatingAdmissionPolicy ValidatingAdmissionPolicyBinding",
     }
-    names = [path.split("/")[2] for path in kinds if path != "/api/v1"]
-    groups = [{"name": each, "versions": [{"groupVersion": f"{each}/v1", "version": "v1"}]} for each in names]
+    if dra_version:
+        kinds[f"/apis/resource.k8s.io/{dra_version}"] = "ResourceClaim ResourceSlice DeviceClass"
+    groups = [{"name": name, "versions": [{"groupVersion": f"{name}/{version}", "version": version}]}
+              for name, version in (path.split("/")[2:] for path in kinds if path != "/api/v1")]
     answers: dict[str, Any] = {
         "/version": {"gitVersion": "v1.33.0"}, "/api": {"versions": ["v1"]}, "/apis": {"groups": groups}}
     for path, words in kinds.items():
@@ -32,7 +33,7 @@ def _discovery() -> dict[str, Any]:
 @contextlib.contextmanager
 def api_server(folder: pathlib.Path) -> Iterator[tuple[dict[str, Any], list[str]]]:
     """Yields its answers by path, which a test can change, and the options with which `helm template` asks it."""
-    answers = _discovery()
+    answers = discovery()
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self) -> None:
