@@ -203,6 +203,7 @@ POOL_A, POOL_B = ({"nodeSelector": {"pool": pool}} for pool in "ab")
 IN_POOL_A = affinity_of(matchExpressions=[{"key": "pool", "operator": "In", "values": ["a"]}])
 BY_NAME = affinity_of(matchFields=[{"key": "metadata.name", "operator": "In", "values": ["n1"]}])
 LABELLED, UNLABELLED = [node(PRESENT | {"pool": "a"})], [node({"pool": "a"})]
+BOTH_POOLS = [*LABELLED, node(PRESENT | {"pool": "b"}, "n2")]
 
 
 @pytest.mark.parametrize(("first", "second", "nodes", "refused"), [
@@ -212,6 +213,15 @@ LABELLED, UNLABELLED = [node(PRESENT | {"pool": "a"})], [node({"pool": "a"})]
     (POOL_A, POOL_A, LABELLED, True),
     (ANY_NODE, ANY_NODE, [node({"kubernetes.io/os": "linux"})], True),
     (IN_POOL_A, FINDER, UNLABELLED, True),
+    ({}, POOL_B, BOTH_POOLS, True),
+    ({}, BY_NAME, BOTH_POOLS, True),
+    ({}, default_without_pool("a"), BOTH_POOLS, True),
+    (POOL_A, IN_POOL_A, BOTH_POOLS, True),
+    (POOL_A, POOL_A, [], True),
+    (POOL_A, {}, [], True),
+    (POOL_A, POOL_B, BOTH_POOLS, False),
+    (default_without_pool("b"), POOL_B, BOTH_POOLS, False),
+    ({}, POOL_B, LABELLED, False),
     (IN_POOL_A, {}, UNLABELLED, False),
     (BY_NAME, {}, UNLABELLED, False),
     ({"nodeSelector": {"role": ""}} | ANY_NODE, {}, [node({"role": "", "kubernetes.io/os": "linux"})], False),

@@ -1,6 +1,6 @@
 {{/*
 Refuses a command that would take over the nodes of another plugin, or discard the configuration that the nodes use.
-Flux cannot answer a question, so values that state a choice are always accepted. docs/reference/install.md lists them.
+Flux cannot answer a question, so each refusal can be resolved with values. docs/reference/install.md lists them.
 */}}
 {{- define "ndp.checkTakeover" -}}
 {{- if .Values.devicePlugin.enabled -}}
@@ -57,27 +57,26 @@ Flux cannot answer a question, so values that state a choice are always accepted
     {{- $namespace := dig "metadata" "annotations" "meta.helm.sh/release-namespace" "" $daemonset -}}
     {{- if and $release (not (dig "metadata" "deletionTimestamp" "" $daemonset)) (toJson $pod | contains "nvidia-device-plugin-ctr")
           (not (and (eq $release $.Release.Name) (eq $namespace $.Release.Namespace))) (include "ndp.sharesNodes" (list $ $pod)) -}}
-      {{- fail (printf "ndp is already installed as the release %s in the namespace %s, and this would start a second ndp on its nodes. To change that release, see docs/install.md#recover-the-file-from-the-cluster. For a release on other nodes, set a nodeSelector for them" $release $namespace) -}}
+      {{- fail (printf "ndp is already installed as the release %s in the namespace %s, and this would start a second ndp on its nodes. To change that release, see docs/install.md#recover-the-file-from-the-cluster. A second release needs nodes that the first does not select; see docs/reference/install.md#install-a-second-release" $release $namespace) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
 {{- end }}
 
 {{/*
-list CONTEXT POD-SPEC: not empty if the values choose no nodes, or the same as that pod, and would reach one of its
-nodes. If it has none, its pool may be scaled to zero.
+list CONTEXT POD-SPEC: not empty if this release would reach one of that pod's nodes. If the pod has none, its pool may
+be scaled to zero, so the values must choose other nodes.
 */}}
 {{- define "ndp.sharesNodes" -}}
 {{- $context := first . -}}
 {{- $pod := last . -}}
-{{- if or (include "ndp.hasDefaultPlacement" $context.Values) (and (deepEqual $context.Values.nodeSelector ($pod.nodeSelector | default dict))
-      (eq (toJson $context.Values.affinity) (toJson ($pod.affinity | default dict)))) -}}
-  {{- $has_nodes := false -}}
-  {{- range (lookup "v1" "Node" "" "").items -}}
-    {{- if include "ndp.runsOn" (list $pod .) }}{{ $has_nodes = true }}{{ include "ndp.getsPlugin" (list $context .) }}{{ end -}}
-  {{- end -}}
-  {{- if not $has_nodes }}true{{ end -}}
+{{- $has_nodes := false -}}
+{{- range (lookup "v1" "Node" "" "").items -}}
+  {{- if include "ndp.runsOn" (list $pod .) }}{{ $has_nodes = true }}{{ include "ndp.getsPlugin" (list $context .) }}{{ end -}}
 {{- end -}}
+{{- $is_equal := and (deepEqual $context.Values.nodeSelector ($pod.nodeSelector | default dict))
+      (eq (toJson $context.Values.affinity) (toJson ($pod.affinity | default dict))) -}}
+{{- if and (not $has_nodes) (or $is_equal (include "ndp.hasDefaultPlacement" $context.Values)) }}true{{ end -}}
 {{- end }}
 
 {{- define "ndp.refuseOtherPlugin" -}}
