@@ -97,6 +97,31 @@ def test_a_broken_kubectl_is_not_needed(fleet):
 
 
 @only_with_kubectl
+@pytest.mark.parametrize(("refusing", "working"), [("kubectl", ""), ("kubectl", "oc"), ("oc", ""), ("launcher", "")])
+@pytest.mark.parametrize("kuberc", [".kube/kuberc", "named-by-the-variable"])
+def test_no_login_command_runs_after_kubectl_has_refused_a_kuberc(fleet, refusing, working, kuberc):
+    """A script refuses, because Debian's kubectl is too old to read that file."""
+    version = "client.authentication.k8s.io/v1beta1"
+    credential = json.dumps({"apiVersion": version, "kind": "ExecCredential", "status": {"token": "t"}})
+    login = script(fleet.folder / "login", f": >~/logged-in; echo '{credential}'")
+    fleet.use_tls({"exec": {"apiVersion": version, "command": login}})
+    (fleet.folder / ".kube").mkdir(exist_ok=True)
+    (fleet.folder / kuberc).write_text("apiVersion: kubectl.config.k8s.io/v1beta1\nkind: Preference\n")
+    if kuberc != ".kube/kuberc":
+        fleet.env["KUBERC"] = str(fleet.folder / kuberc)
+    (fleet.folder / "bin/kubectl").unlink()
+    fleet.env["KUBECTL_PATH"] = str(fleet.folder / "bin/launcher")
+    script(fleet.folder / "bin" / refusing, "echo error: kuberc: invalid alias name >&2; exit 1")
+    for name in working.split():
+        script(fleet.folder / "bin" / name, f'exec "{kubectl()}" "$@"')
+    assert f"{refusing}: kuberc: invalid alias name" in fleet.run(status=1)
+    assert not fleet.seen and not (fleet.folder / "logged-in").exists()
+
+    script(fleet.folder / "bin" / refusing, f'exec "{kubectl()}" "$@"')
+    assert "n1" in fleet.nodes() and (fleet.folder / "logged-in").exists()
+
+
+@only_with_kubectl
 @pytest.mark.parametrize(("working", "broken", "used"), [
     ("oc", "", "oc"), ("launcher", "", "launcher"), ("launcher kubectl oc", "", "launcher"),
     ("kubectl oc", "", "kubectl"), ("kubectl", "launcher", "kubectl"), ("oc", "kubectl", "oc")])

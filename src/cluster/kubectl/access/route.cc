@@ -43,6 +43,14 @@ Result<std::vector<std::string>> PrepareKubeconfigs(const std::string& flag) {
   return files;
 }
 
+// That file can forbid the kubeconfig's login command, and only kubectl applies it.
+bool HasKuberc() {
+  const std::string variable = EnvOrEmpty("KUBERC");
+  if (!variable.empty()) return variable != "off";
+  std::error_code ignored;
+  return std::filesystem::exists(EnvOrEmpty("HOME") + "/.kube/kuberc", ignored);
+}
+
 }  // namespace
 
 Status ApiRoute::Open(const RouteChoice& choice) {
@@ -57,8 +65,8 @@ Status ApiRoute::Open(const RouteChoice& choice) {
   progress_.Clear();
   if (proxy.ok()) return {};
   const bool has_kubectl = proxy.error().code() != Code::kNotFound;
+  if (has_kubectl && (!choice.flags.given.empty() || HasKuberc())) return proxy;
   if (!choice.flags.given.empty()) {
-    if (has_kubectl) return proxy;
     return Error(Code::kNotFound, fmt::format("{} needs kubectl or oc in PATH",
                                               Split(choice.flags.given.front(), '=').front()));
   }
@@ -87,6 +95,7 @@ Status ApiRoute::StartProxy(bool patches) {
       failure = proxy.error();
       program_ = program;
     }
+    if (program == "kubectl" && HasKuberc()) break;
   }
   return failure;
 }
