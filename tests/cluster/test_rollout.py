@@ -3,9 +3,12 @@
 import re
 import subprocess
 
+import pytest
+
 from support import ROOT
 from support.api.fleet import kubectl
-from support.cluster.cluster import OURS
+from support.cluster.cluster import CHART, OURS
+from support.cluster.stopped_rollout import check_stopped_rollout
 from support.manual import blocks
 from support.sim.node import eventually
 
@@ -72,3 +75,8 @@ def test_a_rollout_passes_a_node_that_has_lost_its_driver(cluster):
     finally:
         cluster.sim("driver back")
     cluster.rolled_out()
+
+
+@pytest.mark.parametrize("cluster", ["1.37", "1.34"], indirect=True)
+def test_broken_gpus_stay_withheld_while_a_rollout_is_stopped(cluster, tmp_path):
+    check_stopped_rollout(cluster, tmp_path, CHART)

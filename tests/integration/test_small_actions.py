@@ -10,6 +10,7 @@ from support.api.agent import share
 from support.api.fleet import fleet
 from support.sim import claims
 from support.sim.dra import Dra
+from support.sim.last_release import last_release, with_last_release
 from support.sim.mps import Mps
 from support.sim.node import GPU, LASTING, eventually, quick
 
@@ -136,17 +137,43 @@ def test_the_overview_does_not_repeat_that_the_old_pod_finds_all_gpus_healthy(no
     assert fleet.nodes()["n1"]["why"].startswith("the new pod ndp-n1 is not ready")
 
 
-def test_the_old_pod_of_a_stopped_rollout_advertises_gpus_until_it_is_deleted(node, fleet):
+@pytest.mark.parametrize("release", ["this", pytest.param("last", marks=with_last_release)])
+@pytest.mark.parametrize("kubelet", ["1.37", "1.34"])
+def test_the_new_pod_of_a_stopped_rollout_replaces_each_list_of_the_old_pod(node, kubelet, release):
+    def check(event):
+        def is_replaced():
+            healthy = [each["healthy"] for each in node.lists()[seen:]]
+            return any(healthy) and not healthy[-1]
+
+        seen = len(node.lists())
+        event()
+        eventually(is_replaced, "the old pod has advertised GPUs, and the new pod has withheld them again")
+
+    node.up()
+    node.start_kubelet(kubelet)
+    with last_release() if release == "last" else contextlib.nullcontext():
+        node.start_plugin(config=NO_POLLS)
+    node.wait_for(allocatable=8)
+    node.await_events()
+    node.sim("set --fabric in-progress")
+    new = node.start_plugin()
+    until_rollout_stops(new)
+    node.wait_for(allocatable=0)
+    check(lambda: node.ndp("health", "fence", "0", "--reason=worn"))
+    check(lambda: node.xid(1, 48))
+    for _ in range(2):
+        check(lambda: node.do("restart"))
+    until_rollout_stops(new)
+
+
+def test_a_stopped_rollout_continues_when_the_old_pod_is_deleted_as_the_overview_says(node, fleet):
     old, new = stopped_rollout(node)
-    node.ndp("health", "fence", "0", "--reason=worn")
-    node.wait_for(allocatable=7)
     fleet.add_plugin("n1", "old", **old.status())
     fleet.add_plugin("n1", "new", **new.status())["status"]["conditions"] = []
     for allocatable in 0, 7, 8:
         fleet.add_node("n1", healthy=allocatable)
         said = fleet.nodes()["n1"]["why"]
-        assert "can advertise the GPUs again" in said and "at once" in said
-        assert said.endswith("`kubectl delete pod -n old ndp-n1`")
+        assert "to continue the rollout" in said and said.endswith("`kubectl delete pod -n old ndp-n1`")
     old.stop()
     until_ready(new)
     node.wait_for(allocatable=0)
@@ -199,7 +226,6 @@ def test_a_rollout_stops_with_dra_too(node):
     new.start("--api=dra")
     new.register()
     until_rollout_stops(new.plugin)
-    assert "advertise" not in new.plugin.get("/readyz")[1]
     eventually(lambda: len(new.taints()) == 4, "the new pod withholds the GPUs")
     old.stop()
     until_ready(new.plugin)

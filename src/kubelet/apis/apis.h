@@ -46,6 +46,8 @@ class Apis {
   // to date.
   void Offer(const resources::Inputs& in, const ledger::Ledger& ledger, const cdi::Names& names,
              const cdi::DriverAccess& access, bool awaits_pods);
+  // See DevicePlugin. With DRA, only the newer agent writes the slices.
+  void RestoreLists() { device_plugin_.RestoreLists(); }
   // Whether any resource is offered now.
   bool offers() const { return device_plugin_.offers() || dra_.offers(); }
   // Whether the node has chosen Dynamic Resource Allocation.

@@ -2,6 +2,7 @@
 // socket and registration. Loop thread only.
 #pragma once
 
+#include <cstdint>
 #include <functional>
 #include <map>
 #include <memory>
@@ -46,6 +47,9 @@ class DevicePlugin {
   // Sends a list to the kubelet for each resource that has changed.
   void Offer(const resources::Inputs& in, const ledger::Ledger& ledger, const cdi::Names& names,
              const cdi::DriverAccess& access, bool awaits_pods);
+  // For an instance that withholds all devices. Sends each list again that another plugin has
+  // replaced with one that has a Healthy device.
+  void RestoreLists();
   bool offers() const { return !servers_.empty(); }
   // Some seconds after the kubelet has got them as Unhealthy: it may be admitting a pod.
   std::optional<MonoTime> WithheldFrom(const std::set<std::string>& uuids, MonoTime blocked) const;
@@ -86,6 +90,7 @@ class DevicePlugin {
   std::map<std::string, std::unique_ptr<ResourceServer>, std::less<>> servers_;
   std::map<std::string, std::string> refused_;  // resources that are not served, and why
   bool waits_for_pods_ = false;
+  std::uint64_t restored_after_ = 0;  // checkpoints_read() at the last RestoreLists
   StoredAnswers stored_answers_;
   std::optional<MonoTime> registered_since_;  // of any resource
 

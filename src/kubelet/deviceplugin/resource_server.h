@@ -65,6 +65,8 @@ class ResourceServer final : private Registration::Host {
   // Sends the list again. False if no kubelet would get it, or if it would replace the list of
   // a newer instance.
   bool RepeatList();
+  // Sends the list again, even if it replaces that of a newer instance.
+  void Resend() override;
   // Sends an empty list and ends the streams. Then calls `done`, which may destroy the server.
   void Retire(std::function<void()> done);
 
@@ -91,7 +93,6 @@ class ResourceServer final : private Registration::Host {
   Result<os::FileIdentity> Connect() override;
   void Register(const std::string& endpoint) override;
   void CancelRegister(const std::string& endpoint) override;
-  void Resend() override;
 
   void OnServerEvent(const ServerEvent& event);
   void CheckKubeletSocket();

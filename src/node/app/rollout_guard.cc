@@ -77,10 +77,9 @@ const Condition* FaultOfAllGpus(const ledger::Ledger& ledger, const Conditions& 
 
 void RolloutGuard::Update(const ledger::Ledger& ledger, const Conditions& conditions,
                           const instances::Instances& instances,
-                          const std::filesystem::path& directory, const std::filesystem::path& own,
-                          bool uses_dra) {
+                          const std::filesystem::path& directory,
+                          const std::filesystem::path& own) {
   if (has_passed_) return;
-  uses_dra_ = uses_dra;
   const Condition* fault = FaultOfAllGpus(ledger, conditions);
   if (fault == nullptr || !instances.AnotherGpuPluginRuns()) return Forget();
   fault_ = fault->reason.name() + ": " + fault->message;
@@ -128,13 +127,11 @@ Status RolloutGuard::Pass() {
 
 std::string RolloutGuard::Objection() const {
   if (older_has_gpu_ != true) return "";
-  // The kubelet uses the latest list of devices, whichever plugin has sent it.
   return fmt::format(
-      "it withholds all GPUs ({}), but the older ndp on this node reports a healthy GPU{}. Next "
+      "it withholds all GPUs ({}), but the older ndp on this node reports a healthy GPU. Next "
       "step: if the GPUs work, roll back the upgrade. If the fault is real, delete the old ndp "
-      "pod on this node {}",
-      fault_, uses_dra_ ? "" : ", and can advertise the GPUs again at any time",
-      uses_dra_ ? "to continue the rollout" : "at once, which also continues the rollout");
+      "pod on this node to continue the rollout",
+      fault_);
 }
 
 }  // namespace ndp::app

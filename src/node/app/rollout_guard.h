@@ -30,9 +30,10 @@ class RolloutGuard {
   // `directory`: the kubelet's. `own`: our control socket.
   void Update(const ledger::Ledger& ledger, const Conditions& conditions,
               const instances::Instances& instances, const std::filesystem::path& directory,
-              const std::filesystem::path& own, bool uses_dra);
+              const std::filesystem::path& own);
   // The last check of a readiness probe. Once it has succeeded, it always does.
   Status Pass();
+  bool stops_rollout() const { return older_has_gpu_ == true; }
   // For people. Empty unless the rollout has to stop here.
   std::string Objection() const;
 
@@ -43,7 +44,6 @@ class RolloutGuard {
 
   const os::PartContext context_;
   bool has_passed_ = false;
-  bool uses_dra_ = false;
   std::string fault_;                  // empty unless all GPUs are blocked beside another plugin
   std::optional<bool> older_has_gpu_;  // not set until the first query has finished
   std::shared_ptr<char> query_;        // set while one runs; resetting it drops a late answer

@@ -95,6 +95,7 @@ Result<Checkpoint> DecodeCheckpoint(std::string_view json) {
   }
   Checkpoint checkpoint;
   for (const auto& resource : data->At("RegisteredDevices").entries()) {
+    if (!resource.value.items().empty()) checkpoint.allocatable.insert(resource.key);
     for (const doc::Value& id : resource.value.items()) {
       if (!IsOwnIdForm(id.Text())) checkpoint.foreign_devices.try_emplace(resource.key, id.Text());
     }

@@ -64,6 +64,8 @@ struct Checkpoint {
   std::vector<CheckpointEntry> entries;
   // By resource: a registered device whose ID has none of our forms, so another plugin owns it.
   std::map<std::string, std::string> foreign_devices;
+  // The resources that had a Healthy device in the kubelet's latest list, from any plugin.
+  std::set<std::string> allocatable;
 
   PodDevices Devices() const;
 };

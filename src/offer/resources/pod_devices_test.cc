@@ -40,6 +40,14 @@ TEST(ParseCheckpointTest, ReadsThePlainListOfOldKubelets) {
   EXPECT_THAT(held->Ids("nvidia.com/gpu"), ElementsAre(Pair("GPU-a", "")));
 }
 
+TEST(ParseCheckpointTest, AResourceIsAllocatableOnlyWithARegisteredDevice) {
+  const auto checkpoint =
+      DecodeCheckpoint(R"({"Data":{"PodDeviceEntries":null,)"
+                       R"("RegisteredDevices":{"a":["GPU-a"],"b":[],"c":null}}})");
+  ASSERT_THAT(checkpoint, IsOk());
+  EXPECT_THAT(checkpoint->allocatable, ElementsAre("a"));
+}
+
 TEST(ParseCheckpointTest, NoPodIsNoTrouble) {
   const auto held =
       ParseCheckpoint(R"({"Data":{"PodDeviceEntries":null,"RegisteredDevices":{}},"Checksum":1})");
