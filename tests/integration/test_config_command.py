@@ -47,8 +47,8 @@ def test_a_plugin_compares_the_file_with_its_gpus(node):
     node.start_kubelet()
     assert "no instance of the plugin" in config(node, "diff", "").stderr
     plugin = node.start_plugin("--enable-resource-naming", config={"rescanInterval": "20s"})
-    node.wait_for(capacity=8, allocatable=8)
-    assert "GPUs in MIG mode are advertised whole" in plugin.status()["summary"]
+    node.wait_for(capacity=8, allocatable=7)
+    assert plugin.status()["summary"].startswith("8 GPUs, 7 healthy")
     assert "MIG mode is on for GPU 3," in plugin.conditions(reason="MigModeIgnored")[0]["message"]
     node.allocate(1, pod="a")
 

@@ -32,9 +32,9 @@ def test_polls_find_what_no_event_tells(node):
     node.sim("mig --gpu 7 --permission off")  # as in a container without privileges
     node.start_kubelet()
     plugin = node.start_plugin(config=quick())
-    node.wait_for(capacity=8, allocatable=7)
+    node.wait_for(capacity=8, allocatable=6)
     (first,) = node.lists()
-    assert [device["id"] for device in first["devices"] if device["health"] == "Unhealthy"] == [node.uuid(1)]
+    assert {each["id"] for each in first["devices"] if each["health"] == "Unhealthy"} == {node.uuid(1), node.uuid(7)}
     assert plugin.conditions(reason="RowRemapPending", gpu=node.uuid(2), blocks=False)
 
     node.sim("set --gpu 0 --recovery-action 2")
@@ -46,10 +46,11 @@ def test_polls_find_what_no_event_tells(node):
     reasons = ["RecoveryAction", "RowRemapFailed", "TooHot", "NotInFabric", "ComputeProhibited", "GpuLost", "GpuLost"]
     for gpu, reason in enumerate(reasons):
         plugin.until_unhealthy(node.uuid(gpu), reason)
-    node.wait_for(capacity=8, allocatable=1)
+    node.wait_for(capacity=8, allocatable=0)
     assert plugin.conditions(reason="NoPermission", gpu=node.uuid(7), blocks=False)
+    assert [each["reason"] for each in plugin.reasons(node.uuid(7))] == ["MigModeIgnored"]
     node.sim("clear")
-    node.wait_for(capacity=8, allocatable=8)
+    node.wait_for(capacity=8, allocatable=7)
 
 
 def test_after_an_event_the_driver_is_asked_for_its_recovery_action(node):

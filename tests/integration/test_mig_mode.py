@@ -2,29 +2,23 @@
 
 import pytest
 
+from support.sim.last_release import last_release, with_last_release
 from support.sim.node import eventually, quick
 from support.sim.node_kinds import KINDS
 from support.sim.pods import APIS, Instance
 
 
 @pytest.mark.parametrize("api", APIS)
-def test_one_without_instances_is_withheld_and_one_with_them_comes_last(node, api):
+def test_such_a_gpu_is_withheld_with_and_without_instances(node, api):
     node.up("dgx-a100")
     KINDS["kubeadm without the toolkit"].install(node.root)
     node.sim("mig --gpu 0 --mode on")
     node.partition(1, "3g.20gb*2")
-    node.sim("set --gpu 2 --pcie-lanes 8")
-    ndp = Instance(node, api, "--device-list-strategy=auto", "--mig-strategy=none", config=quick())
-    # CDI has no entry for either of them.
-    ndp.serve(6 if ndp.dra else 7)
-    (empty,) = ndp.plugin.conditions(reason="MigModeIgnored", blocks=True)
-    assert empty["gpu"] == node.uuid(0) and "to turn MIG off" in empty["nextStep"]
-    eventually(lambda: ndp.plugin.conditions(reason="PcieLinkNarrow"), "GPU 2 is slow")
-
-    if not ndp.dra:
-        assert ndp.plugin.get("/readyz")[0] == 200
-        given = [ndp.admit(f"pod{each}", "")["envs"]["NDP_VISIBLE_DEVICES"] for each in range(7)]
-        assert given[-2:] == [node.uuid(2), node.uuid(1)]
+    ndp = Instance(node, api, "--device-list-strategy=auto", "--mig-strategy=none", config=quick()).serve(6)
+    withheld = ndp.plugin.conditions(reason="MigModeIgnored", blocks=True)
+    assert {each["gpu"] for each in withheld} == {node.uuid(0), node.uuid(1)}
+    assert all("to turn MIG off" in each["nextStep"] for each in withheld)
+    assert ndp.dra or ndp.plugin.get("/readyz")[0] == 200
     node.ndp("release")
     node.sim("mig --gpu 0 --mode off")
     node.ndp("resume")
@@ -44,3 +38,31 @@ def test_with_cdi_such_a_gpu_costs_only_itself(node, api, instances):
     (mode,) = ndp.plugin.conditions(reason="MigModeIgnored", gpu=node.uuid(0))
     assert "to turn MIG off" in mode["nextStep"]
     eventually(lambda: ndp.plugin.get("/readyz")[0] == 200, "the pod is ready")
+
+
+def up_partitioned(node):
+    node.up("dgx-a100", "--gpus", "2")
+    for gpu in range(2):
+        node.partition(gpu, "3g.20gb*2")
+    node.start_kubelet()
+
+
+@with_last_release
+def test_an_upgrade_passes_a_node_whose_gpus_the_last_release_advertises_in_vain(node):
+    up_partitioned(node)
+    with last_release():
+        node.start_plugin()
+    node.wait_for(allocatable=2)
+    new = node.start_plugin()
+    node.wait_for(allocatable=0)
+    eventually(lambda: new.get("/readyz")[0] == 200, "the rollout continues")
+
+
+def test_a_rollout_that_removes_the_strategy_stops_at_a_partitioned_node(node):
+    up_partitioned(node)
+    node.start_plugin("--mig-strategy=single")
+    node.wait_for(allocatable=4)
+    new = node.start_plugin()
+    eventually(lambda: "withholds all GPUs (MigModeIgnored" in new.get("/readyz")[1], "the rollout stops")
+    new.stop()
+    node.wait_for(allocatable=4)

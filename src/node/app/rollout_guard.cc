@@ -42,7 +42,16 @@ const Condition* OwnFindingOf(const Target& device, const Conditions& conditions
   return nullptr;
 }
 
-bool OlderInstanceHasGpu(const std::filesystem::path& directory, const std::filesystem::path& own) {
+std::set<std::string> WithheldForMigMode(const Conditions& conditions) {
+  std::set<std::string> gpus;
+  for (const Condition& each : conditions.Of(ConditionSource::kResources)) {
+    if (each.blocks && each.reason == Reason::kMigModeIgnored) gpus.insert(each.target.gpu);
+  }
+  return gpus;
+}
+
+bool OlderInstanceHasGpu(const std::filesystem::path& directory, const std::filesystem::path& own,
+                         const std::set<std::string>& in_mig_mode) {
   const SystemClock clock;
   const auto sockets = status::ControlSockets(directory);
   if (!sockets.ok()) return false;
@@ -51,9 +60,7 @@ bool OlderInstanceHasGpu(const std::filesystem::path& directory, const std::file
     const auto older =
         report::FromJson(status::Ask(socket, {}, clock, kOlderAnswerLimit).value_or({}));
     if (!older.ok() || (older->device_list && !older->device_list->standby.empty())) continue;
-    for (const report::GpuReport& gpu : older->gpus) {
-      if (gpu.availability != report::Availability::kNone) return true;
-    }
+    if (HasUsableGpu(*older, in_mig_mode)) return true;
   }
   return false;
 }
@@ -75,6 +82,20 @@ const Condition* FaultOfAllGpus(const ledger::Ledger& ledger, const Conditions& 
   return fault;
 }
 
+bool HasUsableGpu(const report::NodeReport& older, const std::set<std::string>& in_mig_mode) {
+  return std::ranges::any_of(older.gpus, [&](const report::GpuReport& gpu) {
+    // The previous release advertises such a GPU, although it reports that containers cannot use
+    // it.
+    const auto says_so = [&gpu](const Condition& each) {
+      return each.reason == Reason::kMigModeIgnored && each.target.gpu == gpu.uuid;
+    };
+    if (in_mig_mode.contains(gpu.uuid) && std::ranges::any_of(older.conditions, says_so)) {
+      return false;
+    }
+    return gpu.availability != report::Availability::kNone;
+  });
+}
+
 void RolloutGuard::Update(const ledger::Ledger& ledger, const Conditions& conditions,
                           const instances::Instances& instances,
                           const std::filesystem::path& directory,
@@ -86,13 +107,15 @@ void RolloutGuard::Update(const ledger::Ledger& ledger, const Conditions& condit
   // An upgrade that enables MPS always gets here, because MPS follows the new instance's settings.
   if (fault->reason == Reason::kMpsNotReady)
     fault_ += "; if MPS is only starting, wait: the rollout continues when MPS is ready";
-  if (query_ == nullptr && !pause_) Ask(directory, own);
+  if (query_ == nullptr && !pause_) Ask(directory, own, WithheldForMigMode(conditions));
 }
 
-void RolloutGuard::Ask(const std::filesystem::path& directory, const std::filesystem::path& own) {
+void RolloutGuard::Ask(const std::filesystem::path& directory, const std::filesystem::path& own,
+                       const std::set<std::string>& in_mig_mode) {
   query_ = std::make_shared<char>();
-  std::thread([this, directory, own, loop = context_.loop.poster(), query = std::weak_ptr(query_)] {
-    loop.Post([this, query, answer = OlderInstanceHasGpu(directory, own)] {
+  std::thread([this, directory, own, in_mig_mode, loop = context_.loop.poster(),
+               query = std::weak_ptr(query_)] {
+    loop.Post([this, query, answer = OlderInstanceHasGpu(directory, own, in_mig_mode)] {
       if (!query.expired()) OnAnswer(answer);
     });
   }).detach();

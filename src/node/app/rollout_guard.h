@@ -5,6 +5,7 @@
 #include <filesystem>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <utility>
 
@@ -14,12 +15,17 @@
 #include "ledger/ledger.h"
 #include "os/event_loop.h"
 #include "os/part_context.h"
+#include "report/node_report.h"
 
 namespace ndp::app {
 
 // One of the faults that together block all devices, if ndp's own checks have found them. Otherwise
 // null. Pure.
 const Condition* FaultOfAllGpus(const ledger::Ledger& ledger, const Conditions& conditions);
+
+// Whether pods can use a GPU of the older instance. `in_mig_mode`: the UUIDs of the GPUs that this
+// instance withholds with MigModeIgnored. Pure.
+bool HasUsableGpu(const report::NodeReport& older, const std::set<std::string>& in_mig_mode);
 
 class RolloutGuard {
  public:
@@ -38,7 +44,8 @@ class RolloutGuard {
   std::string Objection() const;
 
  private:
-  void Ask(const std::filesystem::path& directory, const std::filesystem::path& own);
+  void Ask(const std::filesystem::path& directory, const std::filesystem::path& own,
+           const std::set<std::string>& in_mig_mode);
   void OnAnswer(bool older_has_gpu);
   void Forget();
 

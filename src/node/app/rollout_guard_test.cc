@@ -31,6 +31,24 @@ TEST(RolloutGuardTest, OnlyOwnFindingsOnAllGpusCount) {
   }
 }
 
+TEST(RolloutGuardTest, AnAdvertisedGpuIsUsableUnlessBothInstancesFindItInMigMode) {
+  report::NodeReport older;
+  report::GpuReport& gpu = older.gpus.emplace_back();
+  gpu.uuid = "GPU-0";
+  gpu.availability = report::Availability::kNone;
+  EXPECT_FALSE(HasUsableGpu(older, {}));
+  gpu.availability = report::Availability::kAll;
+  EXPECT_TRUE(HasUsableGpu(older, {"GPU-0"})) << "the older instance advertises its MIG devices";
+
+  Condition& mode = older.conditions.emplace_back();
+  mode.reason = Reason::kMigModeIgnored;
+  mode.target.gpu = "GPU-1";
+  EXPECT_TRUE(HasUsableGpu(older, {"GPU-0"}));
+  mode.target.gpu = "GPU-0";
+  EXPECT_FALSE(HasUsableGpu(older, {"GPU-0"}));
+  EXPECT_TRUE(HasUsableGpu(older, {})) << "both instances advertise a vGPU";
+}
+
 TEST(RolloutGuardTest, ALayoutThatWaitsForTheOlderInstanceDoesNotStopTheRollout) {
   const SystemClock clock;
   const ledger::Ledger ledger{.devices = {{{"r", "GPU-0"}, {}}}};

@@ -274,11 +274,11 @@ TEST(SharingTest, MpsRefusesOnlyTheGpusThatItCannotShare) {
   const std::vector<Device>& devices = set->resources[0].devices;
   EXPECT_TRUE(devices[0].mps);
   EXPECT_THAT(set->conditions,
-              ElementsAre(Warns("MigModeIgnored", "GPU 2"),
+              ElementsAre(Blocks(devices[2], "MigModeIgnored", "GPU 2"),
                           Blocks(devices[1], "MpsUnsupported", "allows 16 clients on it, not 20"),
                           Blocks(devices[2], "MpsUnsupported", "it is in MIG mode")));
 
-  // With time-slicing as the fallback, all GPUs of the resource work.
+  // With time-slicing as the fallback, MPS withholds no GPU of the resource.
   settings.sharing.fallback = {
       {.strategy = config::SharingStrategy::kTimeSlicing, .resources = {TestEntry(1, kGpu, 3)}}};
   const auto sliced = Load(settings, machine);
@@ -287,7 +287,7 @@ TEST(SharingTest, MpsRefusesOnlyTheGpusThatItCannotShare) {
   EXPECT_FALSE(sliced->resources[0].fail_requests_greater_than_one);
   EXPECT_THAT(Shape(*sliced),
               ElementsAre(Pair(kGpu, ElementsAre(Pair("0", 3), Pair("1", 3), Pair("2", 3)))));
-  EXPECT_THAT(sliced->conditions, ElementsAre(Warns("MigModeIgnored", "GPU 2"),
+  EXPECT_THAT(sliced->conditions, ElementsAre(Blocks(devices[2], "MigModeIgnored", "GPU 2"),
                                               Warns("MpsFallback", "MPS cannot share 1: MPS")));
   // MPS is used if it can share all of them.
   EXPECT_TRUE(Load(settings, TestGpus(2))->resources[0].devices[0].mps);
