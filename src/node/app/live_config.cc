@@ -288,7 +288,8 @@ Result<LiveConfig::Preview> LiveConfig::TryInNewPod(
   const bool has_mounts = os::HostFs().IsDirectory(next.settings.common.driver_root_ctr_path) &&
                           os::HostFs().IsDirectory(next.settings.cdi.spec_dir) &&
                           DriverPlace(config::ToJson(next)) == DriverPlace(config::ToJson(loaded_));
-  if (verdict.lack && verdict.lack->subject != kComputeModeSubject && !has_mounts) {
+  if (verdict.lack && verdict.lack->subject != kComputeModeSubject &&
+      verdict.lack->subject != kDevicesSubject && !has_mounts) {
     next.warnings.push_back("unless the new pod's mounts fix it, pods would not get their GPUs: " +
                             verdict.lack->text);
     verdict = {};

@@ -13,6 +13,7 @@ namespace ndp::app {
 
 inline constexpr std::string_view kDriverSubject = "driver";
 inline constexpr std::string_view kComputeModeSubject = "compute mode";
+inline constexpr std::string_view kDevicesSubject = "devices";
 
 // Something that keeps pods from their GPUs. `text` and `next_step` are only for people.
 struct Lack {

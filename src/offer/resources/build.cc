@@ -50,4 +50,20 @@ Result<Resources> Build(const config::Settings& settings, const inventory::Machi
   return out;
 }
 
+const Condition* BlockerOfAllDevices(const Resources& offered,
+                                     const std::vector<Condition>& conditions) {
+  const Condition* first = nullptr;
+  for (const Resource& resource : offered.resources) {
+    for (const Device& device : resource.devices) {
+      const Target target = device.target(resource.name);
+      const auto found = std::ranges::find_if(conditions, [&target](const Condition& each) {
+        return each.blocks && each.target.Overlaps(target);
+      });
+      if (found == conditions.end()) return nullptr;
+      if (first == nullptr) first = &*found;
+    }
+  }
+  return first;
+}
+
 }  // namespace ndp::resources

@@ -1,6 +1,9 @@
 // Works out which resources the node offers. Pure, any thread.
 #pragma once
 
+#include <vector>
+
+#include "base/conditions.h"
 #include "base/result.h"
 #include "config/settings.h"
 #include "inventory/machine_state.h"
@@ -25,5 +28,10 @@ struct BuildContext {
 // kInvalidArgument names key path and line of what is wrong, and says what would be right.
 Result<Resources> Build(const config::Settings& settings, const inventory::MachineState& machine,
                         const BuildContext& context);
+
+// One of the `conditions` that together block all devices. Null if they leave a device, or if
+// there is no device.
+const Condition* BlockerOfAllDevices(const Resources& offered,
+                                     const std::vector<Condition>& conditions);
 
 }  // namespace ndp::resources

@@ -7,7 +7,7 @@ import time
 
 from support.histories.kubernetes import GRACE
 from support.histories.machine import Gpu
-from support.histories.plan import SHAPES
+from support.histories.plan import SHAPES, fits_no_device
 from support.histories.pods import Device, Pod
 from support.histories.world import World
 from support.sim.released import boot_id
@@ -83,8 +83,11 @@ class Steps:
         hides_drain = self.settings["actions"] == "no" and any(
             f"exclude={self.machine.slot_of(gpu)}" in changes for gpu in self.gpus
             if "drain" in gpu.faults - gpu.noticed)
-        if self.k8s.api.runs and not hides_drain:
-            self.settings |= dict(each.split("=") for each in changes)
+        wanted = self.settings | dict(each.split("=") for each in changes)
+        # reference/configuration.md: ndp refuses a file that would take all devices.
+        is_refused = fits_no_device(wanted) and not fits_no_device(self.settings)
+        if self.k8s.api.runs and not hides_drain and not is_refused:
+            self.settings |= wanted
             self.counts["changes"] += len(changes)
             self.w.configure()
 
