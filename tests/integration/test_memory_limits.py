@@ -555,6 +555,36 @@ def test_a_refused_label_does_not_excuse_a_limit(node):
 
 
 @needs_root
+def test_a_label_is_refused_while_its_whole_gpus_would_get_no_limit(node):
+    plugin = start_with_label(node, "all-1g.10gb", quick() | config(memoryLimit="10Gi"))
+    mig_layouts.until_state(plugin, "all-1g.10gb")
+    label_layout(node, "all-disabled")
+    mig_layouts.until_condition(plugin, "MigLayoutRefused", "has no memory limits")
+    node.wait_for(allocatable=28)
+
+    # The node keeps its MIG devices, which could not get this limit.
+    node.write_config(quick() | config(memoryLimit="5Gi"))
+    eventually(lambda: plugin.conditions("MIG devices", reason="ConfigInvalid"), "the file is refused")
+    node.wait_for(allocatable=28)
+
+    node.write_config(quick() | config())
+    mig_layouts.until_state(plugin, "all-disabled")
+    node.wait_for(allocatable=4)
+
+
+@needs_root
+def test_a_label_may_select_whole_gpus_that_get_their_limit(node):
+    up_for_layouts(node, "dgx-h100", gpus=1)
+    label_layout(node, "all-1g.10gb")
+    ndp = Instance(node, "device-plugin", "--mig-strategy=single", "--mig-from-label",
+                   f"--agent-dir={node.dir / 'agent'}", config=quick() | config(memoryLimit="10Gi"))
+    mig_layouts.until_state(ndp.plugin, "all-1g.10gb")
+    label_layout(node, "all-disabled")
+    mig_layouts.until_state(ndp.plugin, "all-disabled")
+    node.wait_for(allocatable=4)
+
+
+@needs_root
 def test_a_label_that_only_one_gpu_has_followed_does_not_excuse_a_limit(node):
     plugin = start_with_label(node, "all-1g.10gb", quick() | config(), gpus=2)
     node.wait_for(allocatable=56)

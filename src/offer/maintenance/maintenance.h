@@ -26,6 +26,7 @@ struct MaintenanceInputs {
   const resources::Resources& resources;
   const ledger::Ledger& ledger;
   const ledger::PodNames& names;
+  const cdi::DriverAccess* access = nullptr;  // null in a dry run
 };
 
 // What other settings would do to MIG.

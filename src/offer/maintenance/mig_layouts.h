@@ -11,6 +11,7 @@
 #include <utility>
 #include <vector>
 
+#include "cdi/delivery.h"
 #include "maintenance/facts.h"
 #include "maintenance/monitors.h"
 #include "maintenance/rounds.h"
@@ -20,6 +21,12 @@ namespace ndp::maintenance {
 // An error if the plan creates only devices whose shares would be withheld for their memoryLimit.
 Status CheckMemoryLimits(const MigPlan& plan, const config::Settings& settings,
                          const inventory::MachineState& machine);
+
+// An error if a GPU leaves MIG mode between `now` and `after`, and all shares would then be
+// withheld for their memoryLimit.
+Status CheckLimitsOfWholeGpus(const config::Settings& settings, const inventory::MachineState& now,
+                              const inventory::MachineState& after, const cdi::Delivery& delivery,
+                              config::Api api);
 
 class MigLayouts {
  public:
