@@ -101,3 +101,11 @@ def test_the_wait_for_the_operator_also_holds_back_the_repair_condition(waits, c
 ])
 def test_a_warning_fits_the_other_values(values, says):
     assert says in Release(values).warnings
+
+
+@pytest.mark.parametrize(("values", "says"), [
+    ({"config": {"name": "mine"}}, "a configuration file that names no device list strategy gets auto, which"),
+    ({"config": {"name": "mine"}, "deviceListStrategy": "cdi-cri"}, "the device list strategy does not change."),
+])
+def test_the_advice_says_which_strategy_the_files_of_an_own_config_map_get(values, says):
+    assert says in Release(RESTRICTED | {"migStrategy": "mixed"} | values).warnings

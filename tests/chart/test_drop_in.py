@@ -70,13 +70,13 @@ def test_nobody_with_a_configuration_file_is_told_to_add_another(config, place):
     assert f"belong in {place} that your nodes use." in warnings and "config.map.default" not in warnings
 
 
-@pytest.mark.parametrize(("more", "warns"), [
-    ({}, True), ({"deviceListStrategy": "auto"}, False), ({"runtimeClassName": "nvidia"}, False),
-    ({"devicePlugin": {"env": {"DEVICE_LIST_STRATEGY": "auto"}}}, False)])
-def test_an_own_config_map_can_take_the_driver_from_pods_without_a_runtime_class(more, warns):
+@pytest.mark.parametrize(("more", "is_auto"), [({}, True), ({"runtimeClassName": "nvidia"}, False)])
+def test_a_file_of_an_own_config_map_gets_auto_by_default_and_may_name_another_strategy(more, is_auto):
     release = Release({"config": {"name": "mine"}} | more)
-    assert ("starts without its GPU, unless it has runtimeClassName: nvidia" in release.warnings) == warns
-    assert not warns or "DEVICE_LIST_STRATEGY" not in env(release.pod())
+    variables = env(release.pod())
+    assert ("WAIT_FOR_DRIVER" in variables) == is_auto and "DEVICE_LIST_STRATEGY" not in variables
+    assert not is_auto or {"/", "/var/run/cdi"} <= set(host_folders(release.pod()))
+    assert "starts without its GPU" not in release.warnings
 
 
 def test_the_operators_list_of_variables_is_ignored_as_by_nvidias_chart():

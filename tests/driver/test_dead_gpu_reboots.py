@@ -15,7 +15,7 @@ from support.api.agent import NODE, Agent
 from support.api.conditions import BOTH, REPAIR, conditions
 from support.realnvml import isolation, kernel
 from support.realnvml.machine import LIBRARIES, RELEASE, SLOW_BRANCHES, WORK, Machine, uuid, write
-from support.sim.node import eventually
+from support.sim.node import WAIT_WITH_ENVVAR, eventually
 
 pytestmark = pytest.mark.long
 TROUBLES = [
@@ -59,7 +59,7 @@ def test_false_stays_through_three_boots_and_ends_with_the_repair(machine, agent
 
     def boot(wait="15m"):
         boot_id.write_text(f"{uuids.uuid4()}\n")
-        node.start_plugin(f"--agent-dir={agent.link.parent}", "--wait-for-driver")
+        node.start_plugin(f"--agent-dir={agent.link.parent}", *WAIT_WITH_ENVVAR)
         agent.start(*BOTH, f"--repair-driver-wait={wait}")
 
     def forget_message():

@@ -7,7 +7,7 @@ import pytest
 
 from support.api.agent import CONFIG, NODE, agent
 from support.api.conditions import BOTH, REPAIR, conditions, history, until
-from support.sim.node import BIN, LASTING, LIMIT_S, eventually, quick
+from support.sim.node import BIN, LASTING, LIMIT_S, WAIT_WITH_ENVVAR, eventually, quick
 from support.sim.pci import put_on_bus
 from support.sim.smi import Smi
 
@@ -375,7 +375,7 @@ def test_a_reset_that_waits_for_nvml_is_remembered_by_the_next_pod(agent, node, 
 
     plugin.stop()
     agent.stop()
-    node.start_plugin(f"--agent-dir={agent.link.parent}", "--wait-for-driver", config=config)
+    node.start_plugin(f"--agent-dir={agent.link.parent}", *WAIT_WITH_ENVVAR, config=config)
     eventually(lambda: not written("node.json")["gpus"], "it knows no GPU")
     before = conditions(agent)[REPAIR]["message"]
     node.sim("function --function nvmlInitWithFlags --error unknown")

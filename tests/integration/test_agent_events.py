@@ -4,7 +4,7 @@ import json
 import time
 
 from support.api.agent import EVENTS, FEATURE, NODE, agent
-from support.sim.node import eventually, quick
+from support.sim.node import WAIT_WITH_ENVVAR, eventually, quick
 from support.sim.pci import put_on_bus
 
 __all__ = ["agent"]
@@ -142,7 +142,7 @@ def test_a_fence_from_the_file_names_its_gpu_with_and_without_nvml(agent, node):
     plugin.stop()
     file.write_text("- {index: 2, reason: burnt}")
     node.sim("function --function nvmlInitWithFlags --error 9")
-    node.start_plugin(f"--agent-dir={agent.link.parent}", "--wait-for-driver", config=config)
+    node.start_plugin(f"--agent-dir={agent.link.parent}", *WAIT_WITH_ENVVAR, config=config)
     agent.start()
     agent.until_event("n1", "Fenced", f"fenced: burnt ({uuid})")
     time.sleep(1)  # the times of events have whole seconds

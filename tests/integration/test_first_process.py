@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from support.sim.node import BIN, eventually, needs_real_root
+from support.sim.node import BIN, WAIT_WITH_ENVVAR, eventually, needs_real_root
 
 pytestmark = needs_real_root
 
@@ -73,7 +73,7 @@ def test_the_wait_for_the_driver_leaves_no_process_and_ends_with_gpus(node):
     # The driver's programs, which leave a process behind.
     (tools / "chroot").write_text(f'#!/bin/sh\n{shutil.which("sleep")} 1000 &\necho "$2" >>{calls}\nexit 1\n')
     (tools / "chroot").chmod(0o755)
-    with first_process(node, "device-plugin", "--wait-for-driver", *roots(node), f"--cdi-spec-dir={node.dir}/cdi",
+    with first_process(node, "device-plugin", *WAIT_WITH_ENVVAR, *roots(node), f"--cdi-spec-dir={node.dir}/cdi",
                        script=f"mount --bind {tools} /usr/local/sbin") as pid:
         eventually(lambda: calls.read_text().split()[:2] == ["nvidia-modprobe", "nvidia-smi"], "both programs have run")
         eventually(lambda: not children(pid), "nothing is left of them")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from support.sim.node import eventually, logged, quick
+from support.sim.node import WAIT_WITH_ENVVAR, eventually, logged, quick
 from support.sim.pci import put_on_bus
 
 pytestmark = pytest.mark.long
@@ -127,14 +127,14 @@ def test_a_hung_driver_does_not_stop_a_rollout(node, gpus, noticed):
     """`noticed`: the old instance knows of the hang before the new one gives up waiting."""
     config = CALM | {"health": CALM["health"] | {"watchdog": "2s"}}
     boot(node, gpus)
-    node.start_plugin("--wait-for-driver", config=config)
+    node.start_plugin(*WAIT_WITH_ENVVAR, config=config)
     node.wait_for(allocatable=gpus)
     hang = "function --function nvmlDeviceGetTemperature --hang"
     node.sim("function --function nvmlInitWithFlags --hang")
     if noticed:
         node.sim(hang)
         node.wait_for(allocatable=0)
-    new = node.start_plugin("--wait-for-driver", config=config)
+    new = node.start_plugin(*WAIT_WITH_ENVVAR, config=config)
     if not noticed:
         eventually(lambda: "does not return" in new.get("/readyz")[1], "it leaves the GPUs to the old one", pause=0.1)
         node.sim(hang)
@@ -147,7 +147,7 @@ def test_a_stalled_gpu_does_not_excuse_a_new_instance_that_cannot_open_the_drive
     node.xid("0,1,2,3", 119)
     node.wait_for(allocatable=0)
     node.sim("function --function nvmlInitWithFlags --error unknown")
-    new = node.start_plugin("--wait-for-driver", config=CALM)
+    new = node.start_plugin(*WAIT_WITH_ENVVAR, config=CALM)
     eventually(lambda: "Next step" in new.get("/readyz")[1], "it stands by and is not ready", pause=0.1)
 
 

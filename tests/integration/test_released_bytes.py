@@ -18,7 +18,7 @@ from support.sim.both_apis import prepare_as_nvidia
 from support.sim.dra import Dra
 from support.sim.monitor import Monitor
 from support.sim.mps import Mps
-from support.sim.node import GPU, eventually, quick
+from support.sim.node import GPU, WAIT_WITH_ENVVAR, eventually, quick
 from support.sim.pci import put_on_bus
 from support.sim.record import read, record
 from support.sim.released import ALLOCATED, BOOT_ID, LAST, SHARES, boot_id, machine_for_claims
@@ -213,7 +213,7 @@ def test_the_report_of_a_plugin_that_starts_without_the_driver(node, tmp_path):
     until_stored(node.kubelet_dir / ".ndp-gpus", node.uuid(1))
     plugin.stop()
     node.sim("function --function nvmlInitWithFlags --error 18")
-    node.start_plugin(f"--agent-dir={tmp_path}", "--wait-for-driver", config=SLOW)
+    node.start_plugin(f"--agent-dir={tmp_path}", *WAIT_WITH_ENVVAR, config=SLOW)
     until_stored(tmp_path / "node.json", "rememberedGpus")
     same(node, "node-without-driver.json", (tmp_path / "node.json").read_text)
 

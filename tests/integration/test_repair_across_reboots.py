@@ -11,7 +11,7 @@ from support.api.agent import NODE
 from support.api.conditions import BOTH, REPAIR, conditions
 from support.api.dra_agent import agents
 from support.sim.dra import Dra
-from support.sim.node import eventually
+from support.sim.node import WAIT_WITH_ENVVAR, eventually
 
 __all__ = ["agents"]
 
@@ -43,7 +43,7 @@ class Machine:
         eventually((node.kubelet_dir / ".ndp-gpus").exists, "the GPUs are stored")
 
     def start(self):
-        self.plugin = self.dra.start(f"--api={self.api}", "--wait-for-driver", config=self.settings)
+        self.plugin = self.dra.start(f"--api={self.api}", *WAIT_WITH_ENVVAR, config=self.settings)
         self.agent.start(*BOTH, *self.agent_args)
 
     def restart(self, *while_off):

@@ -9,7 +9,7 @@ from support.api.conditions import BOTH, REPAIR, conditions, history, until
 from support.api.dra_agent import agents
 from support.sim.dra import Dra
 from support.sim.last_release import LAST_RELEASE, last_release, with_last_release
-from support.sim.node import eventually, quick
+from support.sim.node import WAIT_WITH_ENVVAR, eventually, quick
 from support.sim.smi import Smi
 
 __all__ = ["agents"]
@@ -38,7 +38,7 @@ class Pod:
         node.await_events()
 
     def start_plugin(self):
-        self.plugin = self.dra.start(f"--api={self.api}", "--wait-for-driver", config=SETTINGS)
+        self.plugin = self.dra.start(f"--api={self.api}", *WAIT_WITH_ENVVAR, config=SETTINGS)
 
     def start_agent(self):
         self.agent.start(*BOTH, *self.agent_args)

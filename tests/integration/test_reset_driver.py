@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from support.sim.node import eventually, quick
+from support.sim.node import WAIT_WITH_ENVVAR, eventually, quick
 from support.sim.reset import said, until, without_kubelet
 
 
@@ -151,7 +151,7 @@ def test_a_mode_that_stays_off_after_the_driver_has_returned_is_shown(node, rest
     node.write_config(quick())  # so that no further try can come before the fault has ended
     if restarts:
         plugin.stop()
-        plugin = node.start_plugin("--wait-for-driver", config=quick())
+        plugin = node.start_plugin(*WAIT_WITH_ENVVAR, config=quick())
         until(plugin, reason="DriverUnavailable")
     replace_smi(smi, "echo refused; exit 255")
     node.sim("driver back")
@@ -170,7 +170,7 @@ def test_a_reset_that_waits_for_the_driver_is_cancelled_as_the_status_says(node,
                "the step names the GPU by its UUID")
     if restarts:
         plugin.stop()
-        plugin = node.start_plugin("--wait-for-driver", config=quick())
+        plugin = node.start_plugin(*WAIT_WITH_ENVVAR, config=quick())
         until(plugin, reason="DriverUnavailable")
         waits = until(plugin, "until the driver is available", reason="ResetWaits", gpu=uuid)
         assert f"ndp reset {uuid} --cancel" in waits["nextStep"]

@@ -7,7 +7,7 @@ import pytest
 
 from support.sim import driver_layouts
 from support.sim.dra import Dra
-from support.sim.node import GPU, eventually
+from support.sim.node import GPU, WAIT_WITH_ENVVAR, eventually
 from support.sim.node_kinds import KINDS
 from support.sim.pods import APIS, Instance
 from support.sim.smi import Smi
@@ -120,7 +120,7 @@ def test_the_status_neither_denies_a_broken_gpu_nor_invents_mig_devices(node):
     node.wait_for(allocatable=3)
     old.stop()
     node.sim("function --function nvmlInitWithFlags --error 18")
-    new = node.start_plugin("--wait-for-driver")
+    new = node.start_plugin(*WAIT_WITH_ENVVAR)
     eventually(lambda: new.conditions(reason="Xid95") and new.conditions(reason="DriverUnavailable"), "NVML fails")
     assert new.status()["summary"].startswith("The GPUs are not known yet.")
     node.sim("function --function nvmlInitWithFlags --ok")

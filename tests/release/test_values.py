@@ -45,6 +45,7 @@ CASES = {str(file.relative_to(ROOT)): yaml.safe_load(file.read_text())
     "privileges": {"securityContext": {"privileged": True}},
     "own files": {"config": {"name": "mine"}},
     "other files": {"config": {"map": {"default": "version: v1", "b": ONE_STRATEGY % "cdi-cri", "c": MPS}}},
+    "files with envvar": {"config": {"map": {"default": "version: v1", "b": ONE_STRATEGY % "envvar"}}},
     "chosen file": {"config": {"map": {"default": "version: v1", "b": "rescanInterval: 9s"}, "default": "b"}},
 }
 
@@ -58,8 +59,8 @@ def test_ndp_reads_values_as_helm_does(node, name):
     # Without a driver, the plugin compares only settings, and changes no GPU.
     node.up("pcie-t4")
     node.start_kubelet()
-    has_driver = variables.get("FAIL_ON_INIT_ERROR") == "true"
-    plugin = node.start_plugin(f"--config-file={node.write_config(text)}", "--wait-for-driver",
+    has_driver = variables.get("FAIL_ON_INIT_ERROR") == "true" or "WAIT_FOR_DRIVER" not in variables
+    plugin = node.start_plugin(f"--config-file={node.write_config(text)}",
                                f"--mps-root-ctr-path={node.dir}/mps", driver_root="" if has_driver else "none",
                                env={key: value for key, value in variables.items() if key not in OF_CONTAINER})
     eventually(plugin.status, "the plugin answers")

@@ -11,7 +11,9 @@ would then give pods more privileges or another device list strategy.
 {{- include "ndp.findNeeds" $then -}}
 The plugin then {{ $then.Ndp.privileged | ternary "is privileged" "has CAP_SYS_ADMIN" }}
 {{- if $then.Ndp.hostRoot }} and mounts the host's root filesystem{{ end }}, and
-{{- if or $then.Ndp.autoStrategy (contains "auto" $then.Ndp.strategies) }} the device list strategy is auto, which chooses envvar{{ if $then.Ndp.hostRoot }}, cdi-mounts{{ end }} or driver-mounts on each node.
+{{- $auto := print "auto, which chooses envvar" ($then.Ndp.hostRoot | ternary ", cdi-mounts" "") " or driver-mounts on each node." }}
+{{- if or $then.Ndp.autoStrategy (contains "auto" $then.Ndp.strategies) }} the device list strategy is {{ $auto }}
+{{- else if and $then.Ndp.opensDriver (not (or $then.Values.deviceListStrategy $then.Values.devicePlugin.env.DEVICE_LIST_STRATEGY)) }} a configuration file that names no device list strategy gets {{ $auto }}
 {{- else }} the device list strategy does not change.
 {{- end }}
 {{- end }}

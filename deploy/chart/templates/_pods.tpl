@@ -218,7 +218,7 @@ rollingUpdate:
 {{- else -}}
 {{- $_ := set $env "LISTEN_ADDRESS" (printf ":%v" .Values.devicePlugin.port) -}}
 {{- if .Values.agent.pauseMonitors }}{{ $_ := set $env "PAUSE_MONITORS" true }}{{ end -}}
-{{- /* Only a new container could get the driver from NVIDIA's runtime. */ -}}
+{{- /* Only a new container could get the driver from NVIDIA's runtime. This also makes auto the default strategy. */ -}}
 {{- if .Ndp.opensDriver }}{{ $_ := set $env "WAIT_FOR_DRIVER" true }}{{ end -}}
 {{- if .Values.devicePlugin.hidePodNames }}{{ $_ := set $env "HIDE_POD_NAMES" true }}{{ end -}}
 {{- if .Values.devicePlugin.dcgmMetrics }}{{ $_ := set $env "DCGM_METRICS" true }}{{ end -}}

@@ -275,7 +275,7 @@ Result<LiveConfig::Preview> LiveConfig::Try(const std::string& file,
 
 Result<LiveConfig::Preview> LiveConfig::TryInNewPod(
     const std::string& file, const std::string& text,
-    const std::map<std::string, std::string>& variables) const {
+    std::map<std::string, std::string> variables) const {
   config::Inputs inputs = WithFile(deps_.inputs, file, text);
   inputs.env = [&](const std::string& name) -> std::optional<std::string> {
     if (KeepsVariable(settings(), name, variables)) return deps_.inputs.env(name);
@@ -283,6 +283,13 @@ Result<LiveConfig::Preview> LiveConfig::TryInNewPod(
     return found == variables.end() ? std::nullopt : std::optional(found->second);
   };
   NDP_TRY(config::Loaded next, Load(inputs));
+  // The default strategy follows the new pod's WAIT_FOR_DRIVER, and not that of this process.
+  if (const auto waits = variables.find("WAIT_FOR_DRIVER");
+      waits != variables.end() &&
+      next.origins.at("device-list-strategy").source == config::Source::kDefault) {
+    variables["DEVICE_LIST_STRATEGY"] = waits->second == "true" ? "auto" : "envvar";
+    NDP_TRY(next, Load(inputs));
+  }
   Verdict verdict = VerdictOn(next);
   // The chart mounts what the values need, so a new pod may see what this one does not.
   const bool has_mounts = os::HostFs().IsDirectory(next.settings.common.driver_root_ctr_path) &&

@@ -64,7 +64,7 @@ class LiveConfig {
   Result<Preview> Try(const std::string& file, const std::string& text) const;
   // The same in a new pod, to which the chart gives these variables.
   Result<Preview> TryInNewPod(const std::string& file, const std::string& text,
-                              const std::map<std::string, std::string>& variables) const;
+                              std::map<std::string, std::string> variables) const;
   Result<Preview> TryPresent() const;
 
   const config::Loaded& loaded() const { return loaded_; }

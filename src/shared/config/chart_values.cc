@@ -11,6 +11,7 @@
 #include "config/chart_keys.h"
 #include "config/file.h"
 #include "config/option.h"
+#include "doc/json.h"
 #include "doc/yaml.h"
 
 namespace ndp::config {
@@ -143,7 +144,8 @@ class ValuesReader {
     for (const DroppedKey& key : keys.dropped) {
       if (!key.meant.empty() || !key.parent.empty()) errors_.Add(file.place + ": " + key.message);
     }
-    file_has_strategy_ |= !IsUnset(root.At("flags").At("plugin").At("deviceListStrategy"));
+    const doc::Value& strategy = root.At("flags").At("plugin").At("deviceListStrategy");
+    if (!IsUnset(strategy)) strategies_of_files_ += doc::ToJson(strategy);
     file_has_mps_ |= !IsUnset(root.At("sharing").At("mps").At("resources"));
   }
 
@@ -192,8 +194,14 @@ class ValuesReader {
     const bool needs_runtime = root_.value().TextAt("runtimeClassName").contains("nvidia") ||
                                (!IsUnset(context) && context.At("privileged").AsBool() != true);
     const bool has_own_files = !out_.config_map.empty();
-    if (!file_has_strategy_ && !has_own_files && !needs_runtime)
+    const std::string& named = strategies_of_files_;
+    if (named.empty() && !has_own_files && !needs_runtime)
       out_.variables["DEVICE_LIST_STRATEGY"] = "auto";
+    // It decides the strategy of a file that names none.
+    const bool opens_driver =
+        named.contains("driver-mounts") ||
+        (!needs_runtime && (named.empty() || named.contains("auto") || named.contains("cdi")));
+    out_.variables["WAIT_FOR_DRIVER"] = opens_driver ? "true" : "false";
     if (Text("mps.enabled") == "true" || file_has_mps_ || has_own_files) {
       out_.variables["MPS_ROOT"] = Text("mps.root");
     }
@@ -231,8 +239,8 @@ class ValuesReader {
   FirstError errors_;
   const Node root_;
   ChartValues out_;
-  std::set<std::string> read_;  // paths
-  bool file_has_strategy_ = false;
+  std::set<std::string> read_;       // paths
+  std::string strategies_of_files_;  // only for searching
   bool file_has_mps_ = false;
 };
 

@@ -114,6 +114,22 @@ TEST(LoadTest, ListsAreRepeatedOrCommaSeparated) {
   EXPECT_THAT(strategies(From("flags: {plugin: {deviceListStrategy: 'envvar,cdi-cri'}}")), both);
 }
 
+TEST(LoadTest, WaitingForTheDriverMakesAutoTheDefaultStrategy) {
+  const auto strategies = [](const Inputs& inputs) {
+    return MustLoad(inputs).settings.plugin.device_list_strategies;
+  };
+  const auto envvar = ElementsAre(DeviceListStrategy::kEnvvar);
+  EXPECT_THAT(strategies(From("", {}, {{"WAIT_FOR_DRIVER", "true"}})),
+              ElementsAre(DeviceListStrategy::kAuto));
+  EXPECT_THAT(strategies(From("", {}, {{"WAIT_FOR_DRIVER", "false"}})), envvar);
+  EXPECT_THAT(strategies(From("flags: {plugin: {deviceListStrategy: envvar}}", {},
+                              {{"WAIT_FOR_DRIVER", "true"}})),
+              envvar);
+  EXPECT_THAT(
+      strategies(From("", {}, {{"WAIT_FOR_DRIVER", "true"}, {"DEVICE_LIST_STRATEGY", "envvar"}})),
+      envvar);
+}
+
 TEST(LoadTest, DriverMountsAndAutoStandAlone) {
   for (const char* alone : {"auto", "driver-mounts"}) {
     EXPECT_THAT(Load(From("", {{"device-list-strategy", {alone}}})), IsOk());

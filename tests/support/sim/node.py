@@ -420,6 +420,8 @@ def quick(**health: Any) -> dict[str, Any]:
 
 
 QUICK_RECOVERY = {"health": {"recovery": {"holdOff": "200ms", "probeInterval": "50ms"}}}
+# Alone, --wait-for-driver would also change the strategy to auto.
+WAIT_WITH_ENVVAR = ("--wait-for-driver", "--device-list-strategy=envvar")
 # A fault lasts longer than a test.
 LASTING = quick(recovery={"holdOff": "1h"})
 
@@ -442,5 +444,5 @@ def node(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureReques
     subprocess.run(["rm", "-rf", str(folder)], check=False)
 
 
-__all__ = ["BIN", "GPU", "LASTING", "LIMIT_S", "QUICK_RECOVERY", "Node", "Plugin", "eventually", "open_files", "quick",
-           "signal"]
+__all__ = ["BIN", "GPU", "LASTING", "LIMIT_S", "QUICK_RECOVERY", "WAIT_WITH_ENVVAR", "Node", "Plugin", "eventually",
+           "open_files", "quick", "signal"]
