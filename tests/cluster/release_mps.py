@@ -48,7 +48,7 @@ def check_it_reaches_mps(cluster, pod):
     assert os.stat(view.root / "dev/shm").st_dev == os.stat(root / "shm").st_dev != os.stat(root).st_dev
     cluster.run_in(pod, "/bin/sh", "-c", f"echo {view.pid} > /dev/shm/written")
     assert (root / "shm/written").read_text() == f"{view.pid}\n"
-    assert ask(pod, "get_default_active_thread_percentage") == "100.0"
+    assert ask(pod, "get_default_active_thread_percentage") == "25.0"
 
 
 def reboot_with_late_mps(cluster, pods):

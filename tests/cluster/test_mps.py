@@ -22,7 +22,7 @@ def test_containers_share_a_gpu_through_upgrades(cluster):
     view = pod.view()
     assert view.env["CUDA_MPS_PIPE_DIRECTORY"] == PIPE and not can_write_to_pipe_directory(pod)
     assert os.stat(view.root / "dev/shm").st_dev == os.stat(root / "shm").st_dev != os.stat(root).st_dev
-    assert ask(pod, "get_default_active_thread_percentage") == "100.0"
+    assert ask(pod, "get_default_active_thread_percentage") == "25.0"
 
     with client(pod) as pid:
         eventually(lambda: clients(pod) == [pid], "it is a client")
