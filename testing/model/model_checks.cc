@@ -161,7 +161,7 @@ void ModelNode::CheckFirstList(const Instance& instance) {
       return each.holds && instance.ledger.machine->gpus[gpu.index].Has(each.device);
     };
     const auto is_claimed = [&](const dra::Claim& claim) {
-      return instance.ledger.machine->gpus[gpu.index].Has(claim.devices[0].name);
+      return instance.ledger.machine->gpus[gpu.index].Has(UuidOf(claim.devices[0]));
     };
     if (IsGood(instance, gpu) && !gpu.Has(layout->Of(gpu)) &&
         std::ranges::none_of(claims_.claims, is_claimed) &&

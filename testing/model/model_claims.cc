@@ -71,11 +71,20 @@ void ModelNode::LoseClaimsFile() {
   for (Instance& each : instances_) each.in_the_way.clear();
 }
 
+std::string ModelNode::UuidOf(const dra::ClaimDevice& device) {
+  constexpr std::string_view kMig = "-mig-";
+  const std::size_t at = device.name.find(kMig);
+  return at == std::string::npos ? device.name : device.name.substr(at + kMig.size());
+}
+
 dra::Claim ModelNode::ClaimOf(const Holder& holder) const {
   dra::Claim claim{{"ns", holder.uid, holder.uid}};
   claim.pool = "node";
   claim.boot_id = boot_id_;
-  claim.devices = {{.name = holder.device, .uuid = holder.device, .admin_access = holder.admin}};
+  // An adopted claim has only names, so that of a MIG device must begin with its GPU's.
+  const std::string& whole = gpus_[holder.gpu].uuid;
+  const std::string name = holder.device == whole ? whole : whole + "-mig-" + holder.device;
+  claim.devices = {{.name = name, .uuid = holder.device, .admin_access = holder.admin}};
   for (const std::string& pod : holder.pods) claim.pods.push_back({pod, pod});
   return claim;
 }
@@ -127,7 +136,7 @@ std::vector<ledger::ClaimedDevice> ModelNode::ClaimedDevices() const {
   std::vector<ledger::ClaimedDevice> claimed;
   for (const dra::Claim& claim : claims_.claims) {
     const dra::ClaimDevice& device = claim.devices[0];
-    claimed.push_back({claim.uid, device.name, {}, dra::KindOf(claim, device)});
+    claimed.push_back({claim.uid, UuidOf(device), {}, dra::KindOf(claim, device)});
     for (const report::DraPod& pod : claim.pods) claimed.back().pods.push_back(pod.uid);
   }
   return claimed;

@@ -200,6 +200,7 @@ class ModelNode {
   void ClaimEvent();
   void EndHolder(std::string uid);
   void LoseClaimsFile();
+  static std::string UuidOf(const dra::ClaimDevice& device);
   dra::Claim ClaimOf(const Holder& holder) const;
   const Holder* FindHolder(const std::string& uid) const;
   holders::ApiReply AskApi(const std::string& uid) const;
