@@ -60,6 +60,19 @@ def test_the_node_refuses_it_and_keeps_its_devices_also_after_a_restart(node, na
     until_allocatable(node, count)
 
 
+@pytest.mark.parametrize("strategy", ["envvar", "cdi-cri"])
+def test_single_is_refused_if_the_only_partitioned_gpu_is_withheld_for_lack_of_a_strategy(node, strategy):
+    node.up("dgx-h100", "--gpus", "2")
+    node.partition(0, "1g.10gb*7")
+    node.start_kubelet()
+    plugin = node.start_plugin(f"--device-list-strategy={strategy}", config=quick())
+    until_allocatable(node, 1)
+    node.write_config(quick() | SINGLE)
+    until_condition(plugin, "ConfigInvalid")
+    assert plugin.get("/readyz")[0] == 503
+    until_allocatable(node, 1)
+
+
 def test_single_is_accepted_as_soon_as_the_gpus_fit(node):
     up(node)
     node.partition(0, TWO_PROFILES)
