@@ -38,6 +38,28 @@ def test_a_file_keeps_the_strategy_that_it_names(node, with_service):
     assert serving.status()["deviceList"]["strategy"] == "driver-mounts" != K3S.strategy
 
 
+@pytest.mark.parametrize(("saved", "refused", "strategy"), [
+    ({}, {"deviceListStrategy": "driver-mounts"}, K3S.strategy),
+    ({"deviceListStrategy": "driver-mounts"}, {}, "driver-mounts")])
+def test_a_refused_file_does_not_change_the_strategy_of_the_services_saved_file(node, saved, refused, strategy):
+    _, service = serve(node, True, FILE | {"flags": {"plugin": saved}})
+    unknown_gpu = {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2, "devices": [99]}]}}
+    node.write_config({"flags": {"plugin": refused}, "sharing": unknown_gpu})
+    eventually(lambda: service.conditions(reason="ConfigInvalid"), "the service refuses the file")
+    service.stop()
+    service = start_service(node)
+    eventually(lambda: service.conditions(reason="ConfigInvalid")
+               and service.status()["deviceList"]["strategy"] == strategy, "it uses the saved file's strategy")
+
+
+def test_the_service_keeps_the_pods_choice_of_nvidias_runtime(node):
+    KINDS["kubeadm with the toolkit"].up(node)
+    Instance(node, "device-plugin", config=FILE, env=OF_CHART).serve(8)
+    service = start_service(node)
+    eventually(lambda: service.status()["settings"]["config-file"]["value"].endswith("from-pod")
+               and service.status()["deviceList"]["strategy"] == "envvar", "it follows the pod")
+
+
 def diff(node, values):
     (node.dir / "values.yaml").write_text(values)
     return node.ndp("config", "diff", "--kind=values", str(node.dir / "values.yaml"))

@@ -35,6 +35,10 @@ inline bool IsHandedOver(const config::Settings& settings) {
 // Among the variables if the pod's `auto` has chosen the strategy that they name.
 inline constexpr char kStrategyWasAuto[] = "NDP_STRATEGY_WAS_AUTO";
 
+// Among the variables if a file that names no strategy gets `auto`. Each file has its own strategy,
+// and the service may use a saved one, so the pod must not set DEVICE_LIST_STRATEGY for this.
+inline constexpr char kDefaultsToAuto[] = "NDP_DEFAULTS_TO_AUTO";
+
 struct Handover {
   std::map<std::string, std::string> variables;  // flags too, by the names of their variables
   std::string config;                            // the text of the configuration file
