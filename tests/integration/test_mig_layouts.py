@@ -206,7 +206,7 @@ def test_status_and_validate_say_that_no_gpu_has_mig(node, profile, has_mig):
     eventually(lambda: not plugin.conditions(), "the changed GPU has been checked")
     for command in ["status"], ["config", "validate", "--strict", str(node.dir / "config.yaml")]:
         assert ("has no effect, because no GPU has MIG" in " ".join(node.ndp(*command).split())) != has_mig
-    node.write_config({})
+    node.write_config({"flags": {"migStrategy": "mixed"}})
     eventually(lambda: not plugin.status().get("migLayout"), "the node has no layout")
     assert "no GPU has MIG" not in node.ndp("status") + node.ndp("config", "validate", str(node.dir / "config.yaml"))
 

@@ -27,7 +27,7 @@ class Scene:
     """Two GPUs. As in the chart, MPS reads the configuration that the plugin has saved."""
 
     def __init__(self, node):
-        node.up("dgx-h100", "--gpus", "2")
+        node.up("dgx-a100-80", "--gpus", "2")
         node.start_kubelet()
         self.node, self.mps, self.dra = node, Mps(node, "kubelet/.ndp-config"), None
         self.file = node.kubelet_dir / ".ndp-holders"

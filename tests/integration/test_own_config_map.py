@@ -44,7 +44,7 @@ def test_a_file_keeps_the_strategy_that_it_names(node, with_service):
 def test_a_refused_file_does_not_change_the_strategy_of_the_services_saved_file(node, saved, refused, strategy):
     _, service = serve(node, True, FILE | {"flags": {"plugin": saved}})
     unknown_gpu = {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2, "devices": [99]}]}}
-    node.write_config({"flags": {"plugin": refused}, "sharing": unknown_gpu})
+    node.write_config({"flags": {"plugin": refused | {"enableResourceNaming": True}}, "sharing": unknown_gpu})
     eventually(lambda: service.conditions(reason="ConfigInvalid"), "the service refuses the file")
     service.stop()
     service = start_service(node)

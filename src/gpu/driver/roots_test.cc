@@ -19,7 +19,7 @@ class RootsTest : public testing::Test {
   void AddNode(const std::string& root, const std::string& name) const {
     const std::string prefix = root.empty() ? "" : root.substr(1) + "/";
     dir_.Write(prefix + "dev/" + name, "");
-    dir_.Write(prefix + "dev.list", "/dev/" + name + " 195 255 0666 0\n");
+    dir_.Write(prefix + "dev.list", "/dev/" + name + " c 195 255 0666 0\n");
   }
   std::string Default() const { return DefaultDevRoot(kDriver, driver_); }
   // As a path of the node.
