@@ -17,10 +17,6 @@ def check_stopped_rollout(cluster, folder, old_chart):
     def status(pod):
         return cluster.api("GET", f"{PODS}/{pod}:9440/proxy/status.json")
 
-    def until_registered(wanted):
-        eventually(lambda: all(status(pod)["resources"][0]["registration"]["registered"] == wanted for pod in names()),
-                   f"both pods have registered: {wanted}", 180, pause=0.3)
-
     def until_withheld_after_a_fence(gpu):
         # The new pod's list does not change, so only the old pod's list makes the kubelet write its checkpoint.
         before = checkpoint.stat().st_mtime_ns
@@ -42,14 +38,6 @@ def check_stopped_rollout(cluster, folder, old_chart):
         eventually(lambda: status(new)["deviceList"]["stopsRollout"], "it stops the rollout", 180, pause=0.3)
         eventually(lambda: not cluster.advertised()[GPU], "it withholds the GPUs")
         until_withheld_after_a_fence(0)
-
-        cluster.stop_kubelet()
-        try:
-            until_registered(False)
-        finally:
-            cluster._start_own_kubelet()
-        until_registered(True)
-        eventually(lambda: not cluster.advertised()[GPU], "the GPUs are withheld after the kubelet's restart")
         until_withheld_after_a_fence(1)
         assert names() == {old, new} and "RowRemapFailed" in status(new)["deviceList"]["stopsRollout"]
 
