@@ -28,10 +28,19 @@ def release(old, module):
     return last_release([module]) if old else contextlib.nullcontext()
 
 
-def test_kubectl_ndp(node, fleet, old_plugin):
-    with release(old_plugin, "sim.node"):
-        plugin = node.serve(config=LASTING)
+def serve(node, old, **plugin):
+    """The machine is always that of this build's simulator, which cannot read the state of another version."""
+    node.up()
+    node.start_kubelet()
+    with release(old, "sim.node"):
+        started = node.start_plugin(config=LASTING, **plugin)
+    node.wait_for(capacity=8, allocatable=8)
     node.await_events()
+    return started
+
+
+def test_kubectl_ndp(node, fleet, old_plugin):
+    plugin = serve(node, old_plugin)
     assert node.allocate(1, pod="train")["devices"] == [node.uuid(0)]
     node.xid(0, 48)
     node.ndp("health", "fence", "1", "--reason=RMA 4711")
@@ -49,8 +58,7 @@ def test_kubectl_ndp(node, fleet, old_plugin):
 
 
 def test_the_agent(node, agent, old_plugin):
-    with release(old_plugin, "sim.node"):
-        agent.serve()
+    serve(node, old_plugin, env={"AGENT_DIR": str(agent.link.parent)})
     with release(not old_plugin, "api.agent"):
         agent.start(*BOTH, "--repair-gpus=1")
     eventually(lambda: agent.published()["gpu.count"] == "8", "the node has its labels")
@@ -93,9 +101,7 @@ def test_the_mps_pod(node, old_plugin):
 
 def test_a_rollout_keeps_faults_and_fences(node, old_plugin):
     """From the old plugin it is the upgrade, and from the new one the rollback. Each uses the other's commands."""
-    with release(old_plugin, "sim.node"):
-        first = node.serve(config=LASTING)
-    node.await_events()
+    first = serve(node, old_plugin)
     node.xid(0, 61)
     first.until_unhealthy(node.uuid(0), "Xid61")
     with release(not old_plugin, "sim.node"):

@@ -220,9 +220,9 @@ def test_the_last_release_reads_a_claim_with_the_key(scene, node):
     scene.until_healed()
     scene.plugin.stop()
     assert scene.marks() == 2
-    for entry in scene.original:  # the last release mounts the pipe directory writable
-        (pipe,) = [each for each in entry["containerEdits"]["mounts"] if each["containerPath"].endswith("/pipe")]
-        pipe["options"] = ["nosuid", "nodev", "rbind", "rprivate", "noexec"]
+    for entry in scene.original:  # the last release also limits two of four shares of a Hopper GPU
+        env = entry["containerEdits"]["env"]
+        env[env.index("CUDA_MPS_ACTIVE_THREAD_PERCENTAGE=100")] = "CUDA_MPS_ACTIVE_THREAD_PERCENTAGE=50"
     with last_release():
         scene.serve(MPS)
     scene.until_healed()
