@@ -49,6 +49,16 @@ def slice_writes():
     return sum(int(line.split()[-1]) for line in lines if not re.search('verb="(GET|LIST|WATCH)"', line))
 
 
+def taints_since(version, uuid):
+    """The values of the GPU's taints after each change of the slices."""
+    request = urllib.request.Request(f"{API}{SLICES}?watch=1&resourceVersion={version}&timeoutSeconds=2",
+                                     headers={"Authorization": f"Bearer {TOKEN}"})
+    with urllib.request.urlopen(request, timeout=60, context=ssl._create_unverified_context()) as answer:
+        return [[taint["value"] for taint in device.get("taints", [])]
+                for line in answer for device in json.loads(line)["object"]["spec"]["devices"]
+                if device["attributes"]["uuid"]["string"] == uuid]
+
+
 @pytest.fixture(scope="class")
 def with_dra(machine):
     """15 whole GPUs and two MIG devices."""
@@ -146,9 +156,13 @@ class TestKubelet137:
         until_printed(dra, "its claims do not accept them", "why", waits.name)
         assert "nodeName" not in dra.api("GET", f"{PODS}/{waits.name}")["spec"]
         assert slice_writes() == writes + 1
+        version = dra.api("GET", SLICES)["metadata"]["resourceVersion"]
         dra.ndp("health", "clear", uuid)
         assert uuids_in(dra, waits.running()) == {uuid}
-        assert slice_writes() == writes + 2
+        # Until the GPU is probed, it has another taint. The agent publishes that one only if the probe is slow.
+        taints = eventually(lambda: taints_since(version, uuid), "the watch has the changes")
+        assert taints in ([[]], [["DriverUnavailable"], []])
+        assert slice_writes() == writes + 1 + len(taints)
 
     def test_claims_that_ndp_does_not_serve_fail_alone(self, dra):
         mps = {"apiVersion": "resource.nvidia.com/v1beta1", "kind": "GpuConfig", "sharing": {"strategy": "MPS"}}
