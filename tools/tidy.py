@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """Runs clang-tidy over the whole tree, or over some of it.
 
-Usage: tools/tidy.py [--alone | --includes] [PATH...]
+Usage: tools/tidy.py [--alone | --includes] [--new | PATH...]
 
 It checks the sources in the unity batches of the build, so that shared headers are read once for each batch.
 A PATH is a source or a directory, and chooses the batches with those sources. With --alone, each source is
 checked by itself, which takes five times as long and shows every include that it lacks.
+--new chooses the batches with code that has changed since the last release.
 --includes only compiles each source by itself. That is quick, but misses the precompiled standard headers.
 """
 
@@ -63,6 +64,21 @@ def unused_headers() -> list[pathlib.Path]:
     return sorted(file for file in code if file.suffix == ".h" and not any(file.match(name) for name in used))
 
 
+def new_sources(sources: list[pathlib.Path]) -> list[pathlib.Path]:
+    """Those that have changed, and one for each changed header. All, if the clone lacks the last release."""
+    release = (ROOT / "tests/integration/released/LAST").read_text().strip()
+    listed = subprocess.run(["git", "diff", "--name-only", release, "--"], cwd=ROOT, capture_output=True, text=True,
+                            check=False)
+    changed = {ROOT / name for name in listed.stdout.splitlines()}
+    if listed.returncode != 0 or ROOT / ".clang-tidy" in changed:
+        return sources
+    new = [source for source in sources if source in changed]
+    includes = {source: re.findall('#include "(.*)"', source.read_text()) for source in sources}
+    for header in sorted(file for file in changed if file.suffix == ".h"):
+        new += [source for source in [*new, *sources] if any(map(header.match, includes[source]))][:1]
+    return new
+
+
 def precompile(chosen: list[Batch]) -> None:
     """Lets the batches share the parsing of the standard headers, fmt and GoogleTest."""
     usual = re.search(r"set\(ndp_pch_headers (.*?)\)", (ROOT / "cmake/NdpLibrary.cmake").read_text(), re.DOTALL)
@@ -110,15 +126,18 @@ def main() -> int:
     parser = argparse.ArgumentParser(usage=__doc__)
     parser.add_argument("--alone", action="store_true")
     parser.add_argument("--includes", action="store_true")
+    parser.add_argument("--new", action="store_true")
     parser.add_argument("paths", nargs="*", type=lambda path: pathlib.Path(path).resolve(), default=[ROOT])
     options = parser.parse_args()
 
     chosen = batches()
+    if options.new:
+        options.paths = new_sources([source for batch in chosen for source in batch.sources])
     if options.alone or options.includes:
         chosen = [Batch([source], batch.flags) for batch in chosen for source in batch.sources]
     chosen = [batch for batch in chosen
               if any(source.is_relative_to(path) for source in batch.sources for path in options.paths)]
-    if not chosen:
+    if not chosen and not options.new:
         sys.exit("tidy: these paths have no .cc file of src, sim or fuzz")
     chosen.sort(key=lambda batch: -sum(source.stat().st_size for source in batch.sources))
     if not options.alone:

@@ -18,7 +18,7 @@ jobs:
           - make -k user-test root-test page-test
           - make -k release-test release-integration dumps-test
           - make -k chart-test native-image-test driver-test e2e
-          - make -k lint-quick tidy vet
+          - make -k lint-quick tidy-new vet
         include:
           - {debian: "13", command: make -k demo test}
     runs-on: ubuntu-24.04

@@ -1,5 +1,5 @@
 # Random sequences of events on a model of a node. The release build has it too, because the shipped
-# code can run ten times as many: `make release-test`.
+# code can run ten times as many: `make model-test`.
 if(NOT NDP_TESTS AND NOT NDP_BENCH)
   return()
 endif()
