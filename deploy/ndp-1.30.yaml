@@ -161,6 +161,13 @@ spec:
             - matchExpressions:
               - key: k8s.amazonaws.com/accelerator
                 operator: Exists
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - labelSelector:
+              matchLabels:
+                app.kubernetes.io/instance: nvidia-device-plugin
+                app.kubernetes.io/name: nvidia-device-plugin
+            topologyKey: nvidia.com/ndp.full
       priorityClassName: system-node-critical
       tolerations:
       - operator: Exists
@@ -316,10 +323,10 @@ spec:
   - expression: >-
       object.metadata.?annotations[?'nvidia.com/ndp.labels'].orValue('').split(',').all(n, n == '' ||
       n in oldObject.metadata.?annotations[?'nvidia.com/ndp.labels'].orValue('').split(',') ||
-      n.matches('^nvidia[.]com/(gfd[.]timestamp|gpu[.](machine|mode|clique)|mig[.](capable|strategy)|mps[.]capable|vgpu[.](present|host-driver-(version|branch))|cuda[.](driver|runtime)(-version)?[.](full|major|minor|revision|rev)|(gpu|gpu-.+|mig-.*)[.](product|count|replicas|sharing-strategy|memory|family|compute[.](major|minor))|(gpu|mig-.*)[.](multiprocessors|slices[.][gc]i|engines[.](copy|decoder|encoder|jpeg|ofa)))$'))
+      n.matches('^nvidia[.]com/(gfd[.]timestamp|ndp[.]full|gpu[.](machine|mode|clique)|mig[.](capable|strategy)|mps[.]capable|vgpu[.](present|host-driver-(version|branch))|cuda[.](driver|runtime)(-version)?[.](full|major|minor|revision|rev)|(gpu|gpu-.+|mig-.*)[.](product|count|replicas|sharing-strategy|memory|family|compute[.](major|minor))|(gpu|mig-.*)[.](multiprocessors|slices[.][gc]i|engines[.](copy|decoder|encoder|jpeg|ofa)))$'))
     message: ndp can list only its own labels
   - expression: >-
-      variables.changedLabels.all(k, k.matches('^nvidia[.]com/(gfd[.]timestamp|gpu[.](machine|mode|clique)|mig[.](capable|strategy)|mps[.]capable|vgpu[.](present|host-driver-(version|branch))|cuda[.](driver|runtime)(-version)?[.](full|major|minor|revision|rev)|(gpu|gpu-.+|mig-.*)[.](product|count|replicas|sharing-strategy|memory|family|compute[.](major|minor))|(gpu|mig-.*)[.](multiprocessors|slices[.][gc]i|engines[.](copy|decoder|encoder|jpeg|ofa)))$') ||
+      variables.changedLabels.all(k, k.matches('^nvidia[.]com/(gfd[.]timestamp|ndp[.]full|gpu[.](machine|mode|clique)|mig[.](capable|strategy)|mps[.]capable|vgpu[.](present|host-driver-(version|branch))|cuda[.](driver|runtime)(-version)?[.](full|major|minor|revision|rev)|(gpu|gpu-.+|mig-.*)[.](product|count|replicas|sharing-strategy|memory|family|compute[.](major|minor))|(gpu|mig-.*)[.](multiprocessors|slices[.][gc]i|engines[.](copy|decoder|encoder|jpeg|ofa)))$') ||
       k.startsWith('nvidia.com/') && !(k in object.metadata.?labels.orValue({})) &&
       k in oldObject.metadata.?annotations[?'nvidia.com/ndp.labels'].orValue('').split(',') ||
       k.matches('^nvidia[.]com/gpu[.]deploy[.]dcgm(-exporter)?(-dra)?$') &&
@@ -330,6 +337,11 @@ spec:
       ['paused-for-ndp>-'] ||
       k == 'nvidia.com/gpu.present' && !(k in oldObject.metadata.?labels.orValue({})) && object.metadata.labels[k] == 'true')
     message: ndp can change only its own labels
+  # With the value of another node, that node's new pod would wait for this node's pod.
+  - expression: >-
+      !('nvidia.com/ndp.full' in variables.changedLabels) ||
+      object.metadata.?labels[?'nvidia.com/ndp.full'].orValue(dyn(object).metadata.uid) == dyn(object).metadata.uid
+    message: ndp can set nvidia.com/ndp.full only to the UID of its node
   - expression: variables.changedAnnotations.all(k, k in ['nvidia.com/ndp.labels', 'nvidia.com/ndp.writer'])
     message: ndp can change only its own annotations
   - expression: >-
@@ -367,7 +379,7 @@ spec:
     message: ndp can describe only the node on which it runs
   # Rules of Node Feature Discovery make other labels and taints of features.
   - expression: >-
-      object.spec.?labels.orValue({}).all(k, k.matches('^nvidia[.]com/(gfd[.]timestamp|gpu[.](machine|mode|clique)|mig[.](capable|strategy)|mps[.]capable|vgpu[.](present|host-driver-(version|branch))|cuda[.](driver|runtime)(-version)?[.](full|major|minor|revision|rev)|(gpu|gpu-.+|mig-.*)[.](product|count|replicas|sharing-strategy|memory|family|compute[.](major|minor))|(gpu|mig-.*)[.](multiprocessors|slices[.][gc]i|engines[.](copy|decoder|encoder|jpeg|ofa)))$')) &&
+      object.spec.?labels.orValue({}).all(k, k.matches('^nvidia[.]com/(gfd[.]timestamp|ndp[.]full|gpu[.](machine|mode|clique)|mig[.](capable|strategy)|mps[.]capable|vgpu[.](present|host-driver-(version|branch))|cuda[.](driver|runtime)(-version)?[.](full|major|minor|revision|rev)|(gpu|gpu-.+|mig-.*)[.](product|count|replicas|sharing-strategy|memory|family|compute[.](major|minor))|(gpu|mig-.*)[.](multiprocessors|slices[.][gc]i|engines[.](copy|decoder|encoder|jpeg|ofa)))$')) &&
       object.spec.?features.orValue({}).all(kind, size(object.spec.features[kind]) == 0)
     message: ndp can publish only its own labels
   - expression: >-

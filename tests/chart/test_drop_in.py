@@ -8,7 +8,18 @@ import subprocess
 import pytest
 import yaml
 
-from support.shipped.chart import CHART, HELM, MPS, NAME, NVIDIA_VALUES, ONE_STRATEGY, Release, env, host_folders
+from support.shipped.chart import (
+    CHART,
+    HELM,
+    MPS,
+    NAME,
+    NVIDIA_VALUES,
+    ONE_ON_FULL_NODES,
+    ONE_STRATEGY,
+    Release,
+    env,
+    host_folders,
+)
 
 
 def nested(paths, value):
@@ -128,7 +139,8 @@ def test_an_empty_value_is_not_set(empty, depth):
 
 def test_null_removes_the_placement():
     release = Release({"affinity": None, "tolerations": None, "priorityClassName": None, "resources": {"limits": None}})
-    assert not {"affinity", "tolerations", "priorityClassName"} & release.pod().keys()
+    assert not {"tolerations", "priorityClassName"} & release.pod().keys()
+    assert release.pod()["affinity"] == ONE_ON_FULL_NODES
     assert "also run on nodes without a GPU" in release.warnings
 
 

@@ -4,7 +4,7 @@ import pytest
 import yaml
 
 from support import ROOT
-from support.shipped.chart import ANY_NODE, Release
+from support.shipped.chart import ANY_NODE, NAME, ONE_ON_FULL_NODES, Release
 
 
 @pytest.mark.parametrize(
@@ -48,9 +48,9 @@ def test_a_node_selector_that_is_not_enough_is_a_warning(values, warns):
 def test_beside_the_operator_with_the_values_of_a_migration():
     values = yaml.safe_load((ROOT / "tests/golden/operator-values.yaml").read_text())
     release = Release(values | {"strictValues": True, "mps": {"enabled": True}})
-    for pod in [release.pod(), release.pod("-mps")]:
+    for pod, more in [(release.pod(), ONE_ON_FULL_NODES), (release.pod("-mps"), {})]:
         assert set(pod["nodeSelector"]) == {"nvidia.com/gpu.deploy.device-plugin", "nvidia.com/gpu.deploy.client"}
-        assert pod["affinity"] == {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {
+        assert pod["affinity"] == more | {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {
             "nodeSelectorTerms": [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}]}}}
         # The Operator waits five minutes for these pods.
         assert pod.get("terminationGracePeriodSeconds", 30) < 300
@@ -75,4 +75,28 @@ def test_an_affinity_without_the_required_labels():
     preferred = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1}]}
     pod = Release({"tolerations": [], "affinity": {
         "nodeAffinity": preferred | {"requiredDuringSchedulingIgnoredDuringExecution": None}}}).pod()
-    assert pod["affinity"] == {"nodeAffinity": preferred} and "tolerations" not in pod
+    assert pod["affinity"] == {"nodeAffinity": preferred} | ONE_ON_FULL_NODES and "tolerations" not in pod
+
+
+def test_the_term_for_full_nodes_keeps_the_users_terms():
+    own, (required,) = {"topologyKey": "zone"}, ONE_ON_FULL_NODES["podAntiAffinity"]
+    apart = {required: [own], "preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1}]}
+    release = Release({"affinity": {"podAntiAffinity": apart}, "mps": {"enabled": True}})
+    assert release.pod()["affinity"]["podAntiAffinity"] == apart | {
+        required: [own, *ONE_ON_FULL_NODES["podAntiAffinity"][required]]}
+    assert release.pod("-mps")["affinity"]["podAntiAffinity"] == apart
+
+
+@pytest.mark.parametrize("values", [{}, {"componentSelectorLabels": {"enabled": True}},
+                                    {"selectorLabelsOverride": {"app": "mine"}}])
+def test_the_term_for_full_nodes_selects_only_the_plugins_pods(values):
+    release = Release(values | {"mps": {"enabled": True}, "gfd": {"enabled": True}})
+    ((term,),) = release.pod()["affinity"]["podAntiAffinity"].values()
+    selected = [name for name, spec in release.daemonsets.items()
+                if term["labelSelector"]["matchLabels"].items() <= spec["template"]["metadata"]["labels"].items()]
+    assert selected == [NAME] and len(release.daemonsets) == 3
+
+
+@pytest.mark.parametrize("agent", [{"enabled": False}, {"labelNode": False}])
+def test_without_an_agent_that_could_remove_the_label_no_pod_waits(agent):
+    assert "podAntiAffinity" not in Release({"agent": agent}).pod()["affinity"]

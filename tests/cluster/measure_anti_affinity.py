@@ -1,4 +1,4 @@
-"""What a required anti-affinity on ndp's pods would cost the real scheduler. The nodes have no kubelets.
+"""What the anti-affinity of ndp's pods costs the real scheduler. The nodes have no kubelets.
 
     tests/e2e/run.sh tests/cluster/measure_anti_affinity.py -s
 """

@@ -87,6 +87,12 @@ def test_every_label_of_ndp_is_allowed(agent):
         assert agent("PATCH", NODE, metadata(labels=wanted)) == "allowed", file
 
 
+def test_a_node_can_be_labelled_as_full_only_with_its_own_uid(cluster, agent):
+    uid = cluster.api("GET", NODE)["metadata"]["uid"]
+    assert agent("PATCH", NODE, metadata(labels={"nvidia.com/ndp.full": uid})) == "allowed"
+    assert "the UID of its node" in agent("PATCH", NODE, metadata(labels={"nvidia.com/ndp.full": "another"}))
+
+
 @pytest.mark.parametrize("part", ["", "/status"])
 def test_other_nodes_and_other_metadata_are_refused(agent, part):
     assert agent("PATCH", NODE + part, metadata(labels={PRODUCT: None})) == "allowed"

@@ -147,6 +147,25 @@ def test_the_overview_names_a_new_pod_that_is_refused_or_not_scheduled(fleet, pl
     assert fleet.nodes()["n1"]["why"].startswith('the pod new does not start: it cannot be scheduled: "Too many pods"')
 
 
+@pytest.mark.parametrize("other_nodes", [0, 25])
+@pytest.mark.parametrize("scene", ["full", "has room", "old pod terminates"])
+def test_on_a_full_node_the_step_is_to_delete_the_old_pod(fleet, plugin, other_nodes, scene):
+    for i in range(other_nodes):
+        fleet.add_node(f"a{i}", 1, 1)
+    fleet.api.put("/apis/apps/v1/namespaces/gpu/daemonsets/ndp", spec={"template": {"spec": plugin}},
+                  status={"desiredNumberScheduled": 1, "numberReady": 1, "updatedNumberScheduled": 1})
+    if scene != "has room":
+        fleet.add_node("n1", 1, 1, {"nvidia.com/ndp.full": "uid"})
+    assert "full" not in said(fleet, "") + said(fleet, "why gpu/ndp-n1")
+    fleet.api.objects["/apis/apps/v1/namespaces/gpu/daemonsets/ndp"]["status"]["updatedNumberScheduled"] = 0
+    add_unschedulable(fleet, "new", plugin)
+    if scene == "old pod terminates":
+        fleet.api.objects[f"{GPU_NAMESPACE}/pods/ndp-n1"]["metadata"]["deletionTimestamp"] = "2026-12-01T09:12:40Z"
+    for text in fleet.nodes()["n1"]["why"], said(fleet, "why gpu/new"):
+        for words in "the node n1 is full", "kubectl delete pod -n gpu ndp-n1":
+            assert (words in text) == (scene == "full"), text
+
+
 NO_POD, DEPLOY = "no device plugin runs in a pod on the node; ", "nvidia.com/gpu.deploy.device-plugin"
 SERVICE, NEEDS = "ndp.service also needs such a pod to show its status", "the DaemonSet gpu/ndp needs "
 MORE = "; more DaemonSets are not shown"

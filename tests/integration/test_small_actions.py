@@ -166,6 +166,29 @@ def test_the_new_pod_of_a_stopped_rollout_replaces_each_list_of_the_old_pod(node
     until_rollout_stops(new)
 
 
+@pytest.mark.parametrize("kubelet", ["1.37", "1.34"])
+def test_the_pod_of_a_stopped_rollout_leaves_the_list_of_a_newer_pod(node, kubelet):
+    node.up()
+    node.start_kubelet(kubelet)
+    node.start_plugin(config=NO_POLLS)
+    node.wait_for(allocatable=8)
+    node.sim("set --fabric in-progress")
+    stopped = node.start_plugin()
+    until_rollout_stops(stopped)
+    node.wait_for(allocatable=0)
+    of_rollback = node.start_plugin(config=NO_POLLS)
+    until_ready(of_rollback)
+    node.wait_for(allocatable=8)
+    node.allocate(1)  # the kubelet writes its checkpoint
+    seen = len(node.lists())
+    for pod in "a", "b":
+        until_rollout_stops(stopped)
+        node.allocate(1, pod=pod)
+    assert all(each["healthy"] == 8 for each in node.lists()[seen:])
+    of_rollback.stop()
+    node.wait_for(allocatable=0)
+
+
 def test_a_stopped_rollout_continues_when_the_old_pod_is_deleted_as_the_overview_says(node, fleet):
     old, new = stopped_rollout(node)
     fleet.add_plugin("n1", "old", **old.status())

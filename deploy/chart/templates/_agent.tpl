@@ -20,6 +20,7 @@
 {{- define "ndp.ownLabels" -}}
 ^nvidia[.]com/({{ list
   "gfd[.]timestamp"
+  "ndp[.]full"
   "gpu[.](machine|mode|clique)"
   (.Values.mig.fromLabel | ternary "mig[.](capable|strategy|config[.]state)" "mig[.](capable|strategy)")
   "mps[.]capable"

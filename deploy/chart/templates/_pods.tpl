@@ -188,6 +188,19 @@ FALLBACK_STRATEGIES: {{ quote .Values.config.fallbackStrategies }}
 {{ regexFind "[1-9]" (toString .) }}
 {{- end }}
 
+{{/*
+The affinity of the plugin's pods. The agent gives a node at its pod limit this label, with a value of its own. There, a
+new pod waits until the old one has gone, and preemption cannot help it, because both have the same priority. The term
+does not apply to a node without the label.
+*/}}
+{{- define "ndp.pluginAffinity" -}}
+{{- $affinity := deepCopy (.Values.affinity | default dict) -}}
+{{- $apart := $affinity.podAntiAffinity | default dict -}}
+{{- $term := dict "topologyKey" "nvidia.com/ndp.full" "labelSelector" (dict "matchLabels" (include "ndp.selectorLabels" . | fromYaml)) -}}
+{{- $_ := append ($apart.requiredDuringSchedulingIgnoredDuringExecution | default list) $term | set $apart "requiredDuringSchedulingIgnoredDuringExecution" -}}
+{{ set $affinity "podAntiAffinity" $apart | toYaml }}
+{{- end }}
+
 {{- define "ndp.updateStrategy" -}}
 {{- $rolling := .Values.updateStrategy.rollingUpdate -}}
 {{- $count := include "ndp.isPositive" $rolling.maxSurge | empty | ternary ($rolling.maxUnavailable | default 1) $rolling.maxSurge -}}

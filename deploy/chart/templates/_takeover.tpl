@@ -75,7 +75,7 @@ be scaled to zero, so the values must choose other nodes.
   {{- if include "ndp.runsOn" (list $pod .) }}{{ $has_nodes = true }}{{ include "ndp.getsPlugin" (list $context .) }}{{ end -}}
 {{- end -}}
 {{- $is_equal := and (deepEqual $context.Values.nodeSelector ($pod.nodeSelector | default dict))
-      (eq (toJson $context.Values.affinity) (toJson ($pod.affinity | default dict))) -}}
+      (eq (toJson ($context.Values.affinity).nodeAffinity) (toJson ($pod.affinity).nodeAffinity)) -}}
 {{- if and (not $has_nodes) (or $is_equal (include "ndp.hasDefaultPlacement" $context.Values)) }}true{{ end -}}
 {{- end }}
 

@@ -25,6 +25,11 @@
       ['paused-for-ndp>-'{{ if $pauses }}, '->paused-for-ndp'{{ end }}] ||
       k == 'nvidia.com/gpu.present' && !(k in oldObject.metadata.?labels.orValue({})) && object.metadata.labels[k] == 'true')
     message: ndp can change only its own labels
+  # With the value of another node, that node's new pod would wait for this node's pod.
+  - expression: >-
+      !('nvidia.com/ndp.full' in variables.changedLabels) ||
+      object.metadata.?labels[?'nvidia.com/ndp.full'].orValue(dyn(object).metadata.uid) == dyn(object).metadata.uid
+    message: ndp can set nvidia.com/ndp.full only to the UID of its node
   - expression: variables.changedAnnotations.all(k, k in ['nvidia.com/ndp.labels', 'nvidia.com/ndp.writer'])
     message: ndp can change only its own annotations
   {{- $repair := .Values.agent.repairCondition }}

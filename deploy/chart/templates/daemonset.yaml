@@ -33,7 +33,9 @@ spec:
         {{- mergeOverwrite $annotations .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       {{- $host_network := ($plugin | ternary .Values.devicePlugin .Values.gfd).enableHostNetwork }}
-      {{- include "ndp.podSpec" (list . (dict "hostNetwork" $host_network "hostPID" (and $plugin .Values.devicePlugin.podMetrics))) | nindent 6 }}
+      {{- $fields := dict "hostNetwork" $host_network "hostPID" (and $plugin .Values.devicePlugin.podMetrics) }}
+      {{- if and $plugin (eq (include "ndp.labelsNode" .) "true") }}{{ $_ := set $fields "affinity" (include "ndp.pluginAffinity" . | fromYaml) }}{{ end }}
+      {{- include "ndp.podSpec" (list . $fields) | nindent 6 }}
       {{- if $plugin }}
       # The plugin stops at once, unless it is changing a GPU, or preparing a claim in an upgrade.
       terminationGracePeriodSeconds: 120

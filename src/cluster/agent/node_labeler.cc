@@ -3,7 +3,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
-#include <set>
+#include <ranges>
 #include <utility>
 
 #include "base/log.h"
@@ -12,26 +12,15 @@
 namespace ndp::agent {
 namespace {
 
-// Those in kLabelsAnnotation that the node has.
-std::set<std::string> OwnLabels(const doc::Value& node) {
-  std::set<std::string> own;
-  const std::string listed = node.At("annotations").TextAt(kLabelsAnnotation);
-  for (const std::string_view name : Split(listed, ',')) {
-    if (name.starts_with("nvidia.com/") && node.At("labels").Find(name) != nullptr)
-      own.emplace(name);
-  }
-  return own;
-}
-
 // As a patch: null removes a label. To take over a label is a change too.
 doc::Value LabelChanges(const doc::Value& node, const labels::Labels& wanted) {
-  const std::set<std::string> own = OwnLabels(node);
+  const labels::Labels own = OwnLabels(node);
   doc::Value changes = doc::Value::Map();
   for (const auto& [name, value] : wanted) {
     if (node.At("labels").At(name).AsString() != value || !own.contains(name))
       changes.Set(name, value);
   }
-  for (const std::string& name : own) {
+  for (const std::string& name : std::views::keys(own)) {
     if (!wanted.contains(name)) changes.Set(name, doc::Value());
   }
   return changes;
@@ -39,15 +28,25 @@ doc::Value LabelChanges(const doc::Value& node, const labels::Labels& wanted) {
 
 // The value of kLabelsAnnotation after these changes.
 std::string OwnLabelsAfter(const doc::Value& changes, const doc::Value& node) {
-  std::set<std::string> own = OwnLabels(node);
+  labels::Labels own = OwnLabels(node);
   for (const doc::Value::Entry& change : changes.entries()) {
-    own.insert(change.key);
+    own.try_emplace(change.key);
     if (change.value.is_null()) own.erase(change.key);
   }
-  return fmt::format("{}", fmt::join(own, ","));
+  return fmt::format("{}", fmt::join(std::views::keys(own), ","));
 }
 
 }  // namespace
+
+labels::Labels OwnLabels(const doc::Value& metadata) {
+  labels::Labels own;
+  const std::string listed = metadata.At("annotations").TextAt(kLabelsAnnotation);
+  for (const std::string_view name : Split(listed, ',')) {
+    const doc::Value* value = metadata.At("labels").Find(name);
+    if (name.starts_with("nvidia.com/") && value != nullptr) own.emplace(name, value->Text());
+  }
+  return own;
+}
 
 kube::ApiRequest NodeMetadataPatch(const doc::Value& seen, doc::Value changes) {
   changes.Set("resourceVersion", seen.At("resourceVersion"));

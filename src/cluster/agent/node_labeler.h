@@ -19,6 +19,9 @@ namespace ndp::agent {
 // The names of the labels that ndp has set, with commas. Only these are ever removed.
 inline constexpr std::string_view kLabelsAnnotation = "nvidia.com/ndp.labels";
 
+// Those in kLabelsAnnotation that the node has, with their values.
+labels::Labels OwnLabels(const doc::Value& metadata);
+
 // Changes the metadata of a node, but only if it still is `seen`. Otherwise the answer is 409.
 kube::ApiRequest NodeMetadataPatch(const doc::Value& seen, doc::Value changes);
 

@@ -19,6 +19,7 @@
 #include "kubectl/report_limits.h"
 #include "kubectl/why/pod_on_node.h"
 #include "kubectl/why/why.h"
+#include "report/awaited_pods.h"
 
 namespace ndp::kubectl {
 namespace {
@@ -75,6 +76,16 @@ std::string TargetNodeOf(const doc::Value& pod) {
     if (field.At("values").items().size() == 1) return field.At("values").items().front().Text();
   }
   return "";
+}
+
+Answer WaitsOnFullNode(const std::string& node, const std::string& old_pod) {
+  return {
+      .text = fmt::format(
+          "the node {} is full, so the new ndp pod waits instead of preempting another pod", node),
+      .next_step =
+          "wait until a pod terminates there, or delete the old ndp pod, which does "
+          "not affect running pods" +
+          report::DeletePodsClause(std::array{old_pod})};
 }
 
 std::size_t StartProblems::Add(const doc::Value& pod) {

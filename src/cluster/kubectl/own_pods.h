@@ -10,6 +10,7 @@
 
 #include "doc/value.h"
 #include "kubectl/access/cluster.h"
+#include "kubectl/print.h"
 
 namespace ndp::kubectl {
 
@@ -25,6 +26,9 @@ inline constexpr std::string_view kOwnPodFields =
 
 // The node of a DaemonSet's pod, even if the pod has not been scheduled.
 std::string TargetNodeOf(const doc::Value& pod);
+
+// For a new ndp pod that waits on a node with report::kFullLabel. `old_pod`: "namespace/name".
+Answer WaitsOnFullNode(const std::string& node, const std::string& old_pod);
 
 // Why pods do not start, with the command that tells more. It keeps only the few pods whose events
 // it needs: pending ones whose status has no cause.

@@ -47,7 +47,9 @@ class Apis {
   void Offer(const resources::Inputs& in, const ledger::Ledger& ledger, const cdi::Names& names,
              const cdi::DriverAccess& access, bool awaits_pods);
   // See DevicePlugin. With DRA, only the newer agent writes the slices.
-  void RestoreLists() { device_plugin_.RestoreLists(); }
+  void RestoreLists(bool is_newest) { device_plugin_.RestoreLists(is_newest); }
+  // All pods on the node, with either API. See PodDevicesReader.
+  std::optional<std::size_t> pod_count() const { return device_plugin_.pod_count(); }
   // Whether any resource is offered now.
   bool offers() const { return device_plugin_.offers() || dra_.offers(); }
   // Whether the node has chosen Dynamic Resource Allocation.

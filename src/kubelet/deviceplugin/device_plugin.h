@@ -48,8 +48,11 @@ class DevicePlugin {
   void Offer(const resources::Inputs& in, const ledger::Ledger& ledger, const cdi::Names& names,
              const cdi::DriverAccess& access, bool awaits_pods);
   // For an instance that withholds all devices. Sends each list again that another plugin has
-  // replaced with one that has a Healthy device.
-  void RestoreLists();
+  // replaced with one that has a Healthy device. Unless it `is_newest`, it leaves the list of an
+  // instance that has registered later.
+  void RestoreLists(bool is_newest);
+  // See PodDevicesReader.
+  std::optional<std::size_t> pod_count() const { return pod_devices_.pod_count(); }
   bool offers() const { return !servers_.empty(); }
   // Some seconds after the kubelet has got them as Unhealthy: it may be admitting a pod.
   std::optional<MonoTime> WithheldFrom(const std::set<std::string>& uuids, MonoTime blocked) const;

@@ -72,6 +72,36 @@ class PodDevicesReaderTest : public testing::Test {
   PodDevicesReader reader_;
 };
 
+TEST_F(PodDevicesReaderTest, PodsAreCountedWithOneListInEachPoll) {
+  const auto answer = [this](const Result<rpc::PodList>& list) {
+    ASSERT_EQ(asked_.size(), 1U);
+    asked_.front()(list);
+    asked_.clear();
+    bool is_done = false;
+    loop_->Post([&is_done] { is_done = true; });
+    while (!is_done) loop_->RunOnce();
+  };
+  Held();
+  EXPECT_EQ(reader_.pod_count(), std::nullopt);
+  reader_.CountPods();
+  answer(Error(Code::kUnavailable, "no kubelet"));
+  EXPECT_EQ(reader_.pod_count(), 0U);
+  reader_.CountPods();
+  answer(rpc::PodList{.devices = {}, .pods = 7});
+  reader_.CountPods();
+  answer(Error(Code::kUnavailable, "no kubelet"));
+  EXPECT_EQ(reader_.pod_count(), 7U);
+  EXPECT_EQ(changes_, 2);
+
+  reader_.AskWhile(true);
+  answer(rpc::PodList{.devices = {}, .pods = 8});
+  reader_.CountPods();
+  EXPECT_THAT(asked_, IsEmpty());
+  EXPECT_EQ(reader_.pod_count(), 8U);
+  reader_.CountPods();
+  EXPECT_EQ(asked_.size(), 1U);
+}
+
 TEST_F(PodDevicesReaderTest, AnEventCountsEvenIfTheFileHasItsOldIdentity) {
   const fs::path file = directory_ / resources::kCheckpoint;
   Write("GPU-a");

@@ -14,6 +14,7 @@ struct PluginStateFormat {
     io("driverError", state.driver_error, !state.driver_error.empty());
     io("resetsGpus", state.resets_gpus);
     io("driverUnloaded", state.driver_unloaded, state.driver_unloaded);
+    io("pods", state.pods);
   }
 };
 

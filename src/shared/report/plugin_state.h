@@ -4,6 +4,8 @@
 // any thread.
 #pragma once
 
+#include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -29,6 +31,7 @@ struct PluginState {
   bool resets_gpus = false;  // health.recovery.autoReset
   // The driver has worked since the boot, and its kernel module is gone, as in an upgrade.
   bool driver_unloaded = false;
+  std::optional<std::int64_t> pods = {};  // on the node; not set until they are counted
 
   bool operator==(const PluginState&) const = default;
 };

@@ -51,6 +51,9 @@ cdi: {nvidiaHookPath: null, featureFlags: null}
 MPS = "sharing: {mps: {resources: [{name: nvidia.com/gpu, replicas: 2}]}}"
 ONE_STRATEGY = "flags: {plugin: {deviceListStrategy: %s}}"
 NAME = "r-nvidia-device-plugin"
+ONE_ON_FULL_NODES = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{
+    "topologyKey": "nvidia.com/ndp.full", "labelSelector": {"matchLabels": {
+        "app.kubernetes.io/instance": "r", "app.kubernetes.io/name": "nvidia-device-plugin"}}}]}}
 ANY_NODE = yaml.safe_load(re.search(r"^```yaml\n(affinity:.*?)^```", (ROOT / "docs/reference/migration.md").read_text(),
                                     re.MULTILINE | re.DOTALL)[1])
 
