@@ -31,6 +31,9 @@ EDITS = {
     "MPS on the devices of the next layout":
         ("3g.40gb*2", SINGLE | config("all-3g.40gb"), 2, SINGLE | config("all-1g.10gb") | shares("mps", 4),
          "does not share MIG devices"),
+    "MPS on the devices of the first layout":
+        ("", shares("timeSlicing", 4), 4, SINGLE | config("all-1g.10gb") | shares("mps", 4),
+         "does not share MIG devices"),
     "too many MPS clients": ("", shares("timeSlicing", 50), 50, shares("mps", 50), "not 50"),
     "single on two profiles": (TWO_PROFILES, MIXED, 3, SINGLE, "needs the same MIG profile"),
     "no strategy": (TWO_PROFILES, MIXED, 3, {}, "MIG mode is on for GPU 0"),
@@ -56,8 +59,25 @@ def test_the_node_refuses_it_and_keeps_its_devices_also_after_a_restart(node, na
 
     plugin.stop()
     until_allocatable(node, 0)
-    until_condition(start(node, after), "ConfigInvalid", why)
+    plugin = start(node, after)
+    until_condition(plugin, "ConfigInvalid", why)
+    node.until_called("nvmlDeviceGetCount_v2", 3)  # later scans must not lift the refusal
+    assert plugin.conditions("ConfigInvalid", why)
     until_allocatable(node, count)
+
+
+def test_a_first_layout_is_judged_without_waiting_for_a_regular_scan(node):
+    hourly = {"rescanInterval": "1h"}
+    up(node)
+    plugin = start(node, hourly)
+    until_allocatable(node, 1)
+    layout = SINGLE | config("all-1g.10gb") | hourly
+    node.write_config(layout | shares("mps", 4))
+    until_condition(plugin, "ConfigInvalid", "does not share MIG devices")
+    assert profiles(node) == [None] and all(each["healthy"] == 1 for each in node.lists())
+    node.write_config(layout)
+    until_allocatable(node, 7)
+    assert not plugin.conditions(reason="ConfigWarning")
 
 
 @pytest.mark.parametrize("strategy", ["envvar", "cdi-cri"])

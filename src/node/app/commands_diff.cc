@@ -134,10 +134,11 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
   std::erase_if(diff.settings.entries(),
                 [](const auto& entry) { return entry.key == "config-file"; });
   if (verdict.kind == Verdict::Kind::kUnknown) {
-    diff.unchecked.push_back(fmt::format(
-        "{}, so ndp would not use this file yet",
-        verdict.driver_is_away ? "the driver is unavailable"
-                               : "ndp cannot check whether the last problem is solved"));
+    diff.unchecked.push_back(
+        fmt::format("{}, so ndp would not use this file yet",
+                    verdict.driver_is_away ? "the driver is unavailable"
+                    : verdict.awaits_scan ? "ndp has not read the MIG setups of the GPUs"
+                                          : "ndp cannot check whether the last problem is solved"));
   } else if (verdict.driver_is_away && offered) {
     diff.unchecked.emplace_back("the driver is unavailable, so ndp would try this file at once");
   }

@@ -89,6 +89,7 @@ bool AwaitsAgent(const FileState& file) { return file.state == FileState::State:
 constexpr char kWaitsForDriver[] =
     "the changed configuration waits until the driver is available, because it cannot be checked "
     "now";
+constexpr char kWaitsForScan[] = "the changed configuration waits for the next scan of the GPUs";
 
 }  // namespace
 
@@ -151,6 +152,7 @@ Verdict LiveConfig::VerdictOn(const config::Loaded& next) const {
 }
 
 FileCheck LiveConfig::Consider(config::Loaded next) {
+  newest_has_layout_ = next.settings.mig.on();
   FileCheck check{.text = next.text, .verdict = VerdictOn(next)};
   if (check.verdict.lack) check.error = Refusal(next.settings, *check.verdict.lack);
   if (check.verdict.kind != Verdict::Kind::kWorks) return check;
@@ -401,10 +403,11 @@ std::vector<Condition> LiveConfig::conditions() const {
                           .next_step = HowToCorrect(settings())});
   }
   if (file_.state == FileState::State::kWaitsForDriver) {
-    conditions.push_back({.reason = Reason::kConfigWarning,
-                          .message = kWaitsForDriver,
-                          .next_step = "none; the last accepted configuration is in use",
-                          .remedy = Remedy::kWait});
+    conditions.push_back(
+        {.reason = Reason::kConfigWarning,
+         .message = holds_mig_layout() && deps_.sight().driver ? kWaitsForScan : kWaitsForDriver,
+         .next_step = "none; the last accepted configuration is in use",
+         .remedy = Remedy::kWait});
   }
   if (const auto trouble = saved_.trouble()) conditions.push_back(*trouble);
   for (const std::string& warning : loaded_.warnings) {

@@ -74,6 +74,8 @@ class LiveConfig {
   const std::shared_ptr<const inventory::MachineState>& built_for() const { return built_for_; }
   // Why the configuration in use does not fit the machine; empty if it fits.
   const std::string& misfit() const { return misfit_; }
+  // Whether a file that is refused or waits has a MIG layout. Its verdict needs the MIG setups.
+  bool holds_mig_layout() const { return file_.is_held() && newest_has_layout_; }
   // An error while an earlier configuration is used, so that the rollout of an invalid file stops.
   Status Ready() const;
   std::vector<Condition> conditions() const;
@@ -104,6 +106,7 @@ class LiveConfig {
   std::shared_ptr<const inventory::MachineState> built_for_;
   bool mps_installed_ = true;
   FileState file_;
+  bool newest_has_layout_ = loaded_.settings.mig.on();
   // How far the configuration in use has come.
   enum class Stage {
     kNew,       // it has never fitted this machine, so it is wrong if it does not fit

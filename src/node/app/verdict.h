@@ -55,6 +55,7 @@ struct Verdict {
   Kind kind = Kind::kWorks;
   std::optional<Lack> lack;  // with kLacks
   bool driver_is_away = false;
+  bool awaits_scan = false;  // with kUnknown: no scan has read the MIG setups yet
   // The needs that only `next` has, and that could not be checked.
   std::vector<Lack> unchecked;
 };
