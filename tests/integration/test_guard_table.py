@@ -132,7 +132,7 @@ EDITS = {
     "NoCdiEntry": Edit(READINESS, strategy("cdi-cri"), setup=without_node("/dev/nvidia0")),
     "CdiFileNotWritten": Edit(READINESS, strategy("cdi-cri"),
                               setup=(other_cdi_file("k8s.device-plugin.nvidia.com-gpu.json", "example.com/other"),)),
-    "CdiNameConflict": Edit(READINESS, strategy("cdi-cri"),
+    "CdiNameConflict": Edit(ROLLOUT, strategy("cdi-cri"),
                             setup=(other_cdi_file("other.json", "k8s.device-plugin.nvidia.com/gpu"),)),
     "DeviceNodeMissing": Edit(READINESS, strategy("driver-mounts"), setup=without_node("/dev/nvidia0")),
     "UvmNodeMissing": Edit(READINESS, strategy("driver-mounts"), setup=without_node("/dev/nvidia-uvm")),
