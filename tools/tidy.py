@@ -65,17 +65,22 @@ def unused_headers() -> list[pathlib.Path]:
 
 
 def new_sources(sources: list[pathlib.Path]) -> list[pathlib.Path]:
-    """Those that have changed, and one for each changed header. All, if the clone lacks the last release."""
+    """Those that have changed, and one that includes each changed header, or else those in its directory.
+
+    All, if the clone lacks the last release.
+    """
     release = (ROOT / "tests/integration/released/LAST").read_text().strip()
     listed = subprocess.run(["git", "diff", "--name-only", release, "--"], cwd=ROOT, capture_output=True, text=True,
                             check=False)
-    changed = {ROOT / name for name in listed.stdout.splitlines()}
-    if listed.returncode != 0 or ROOT / ".clang-tidy" in changed:
+    if listed.returncode != 0 or ".clang-tidy" in listed.stdout.splitlines():
         return sources
+    untracked = subprocess.check_output(["git", "ls-files", "--others", "--exclude-standard"], cwd=ROOT, text=True)
+    changed = {ROOT / name for name in (listed.stdout + untracked).splitlines()}
     new = [source for source in sources if source in changed]
     includes = {source: re.findall('#include "(.*)"', source.read_text()) for source in sources}
     for header in sorted(file for file in changed if file.suffix == ".h"):
-        new += [source for source in [*new, *sources] if any(map(header.match, includes[source]))][:1]
+        direct = [source for source in [*new, *sources] if any(map(header.match, includes[source]))]
+        new += direct[:1] or [source for source in sources if source.is_relative_to(header.parent)]
     return new
 
 

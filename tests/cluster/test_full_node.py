@@ -69,7 +69,16 @@ def test_upgrades_rollbacks_and_deletions_preempt_no_pod(cluster, api, tmp_path)
         old = until_replaced(new)
         assert are_kept()
 
+        # Kubernetes deletes an old pod that is not ready, so the label cannot block the rollback of a broken one.
+        cluster.deploy("upgrade", *values, "image.tag=missing", "image.pullPolicy=Never")
+        broken = until_one_waits()
+        admin.run(f"kubectl delete pod -n kube-system {old}")
+        eventually(lambda: "nodeName" in cluster.api("GET", f"{OWN_PODS}/{broken}")["spec"], "it is scheduled", 180)
         cluster.helm("rollback", OURS)
+        old = until_replaced(broken)
+        assert are_kept()
+
+        cluster.helm("rollback", OURS, "1")
         until_one_waits()
         assert are_kept()
 

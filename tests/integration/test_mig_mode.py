@@ -2,10 +2,13 @@
 
 import pytest
 
+from support.api.fleet import fleet
 from support.sim.last_release import last_release, with_last_release
 from support.sim.node import eventually, quick
 from support.sim.node_kinds import KINDS
 from support.sim.pods import APIS, Instance
+
+__all__ = ["fleet"]
 
 
 @pytest.mark.parametrize("api", APIS)
@@ -38,6 +41,17 @@ def test_with_cdi_such_a_gpu_costs_only_itself(node, api, instances):
     (mode,) = ndp.plugin.conditions(reason="MigModeIgnored", gpu=node.uuid(0))
     assert "to turn MIG off" in mode["nextStep"]
     eventually(lambda: ndp.plugin.get("/readyz")[0] == 200, "the pod is ready")
+
+
+def test_why_names_the_mig_mode_as_the_cause(node, fleet):
+    up_partitioned(node)
+    plugin = node.start_plugin(config=quick())
+    node.wait_for(capacity=2, allocatable=0)
+    fleet.add_node("n1", 2, 0)
+    fleet.add_plugin("n1", **plugin.status())
+    fleet.add_pod("default/waits", phase="Pending")
+    said = " ".join(fleet.run("why", "default/waits").split())
+    assert "node n1 withholds its GPUs that are in MIG mode" in said and "MIG_STRATEGY" in said, said
 
 
 def up_partitioned(node):

@@ -80,6 +80,17 @@ def test_a_first_layout_is_judged_without_waiting_for_a_regular_scan(node):
     assert not plugin.conditions(reason="ConfigWarning")
 
 
+def test_a_first_layout_waits_for_a_slow_gpu_only_as_long_as_the_watchdog(node):
+    slow = quick(watchdog="3s", polling={"enabled": False})
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    plugin = start(node, slow)
+    until_allocatable(node, 2)
+    node.sim("function --function all --gpu 1 --latency 2500ms")
+    node.write_config(slow | MIXED | config("all-1g.10gb"))
+    eventually(lambda: plugin.status()["settings"]["mig-layout"]["value"] == "all-1g.10gb", "the file is applied", 30)
+
+
 @pytest.mark.parametrize("strategy", ["envvar", "cdi-cri"])
 def test_single_is_refused_if_the_only_partitioned_gpu_is_withheld_for_lack_of_a_strategy(node, strategy):
     node.up("dgx-h100", "--gpus", "2")

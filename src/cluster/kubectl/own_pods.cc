@@ -79,13 +79,13 @@ std::string TargetNodeOf(const doc::Value& pod) {
 }
 
 Answer WaitsOnFullNode(const std::string& node, const std::string& old_pod) {
-  return {
-      .text = fmt::format(
-          "the node {} is full, so the new ndp pod waits instead of preempting another pod", node),
-      .next_step =
-          "wait until a pod terminates there, or delete the old ndp pod, which does "
-          "not affect running pods" +
-          report::DeletePodsClause(std::array{old_pod})};
+  return {.text = fmt::format("the node {} is full (it is at its pod limit), so the new ndp pod "
+                              "waits instead of preempting another pod",
+                              node),
+          .next_step =
+              "wait until a pod terminates there, or delete the old ndp pod. Running pods "
+              "keep their GPUs, but new pods get none until the new ndp pod is ready" +
+              report::DeletePodsClause(std::array{old_pod})};
 }
 
 std::size_t StartProblems::Add(const doc::Value& pod) {

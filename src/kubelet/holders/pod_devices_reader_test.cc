@@ -84,13 +84,13 @@ TEST_F(PodDevicesReaderTest, PodsAreCountedWithOneListInEachPoll) {
   Held();
   EXPECT_EQ(reader_.pod_count(), std::nullopt);
   reader_.CountPods();
-  answer(Error(Code::kUnavailable, "no kubelet"));
-  EXPECT_EQ(reader_.pod_count(), 0U);
-  reader_.CountPods();
   answer(rpc::PodList{.devices = {}, .pods = 7});
   reader_.CountPods();
   answer(Error(Code::kUnavailable, "no kubelet"));
   EXPECT_EQ(reader_.pod_count(), 7U);
+  reader_.CountPods();
+  answer(Error(Code::kUnavailable, "no kubelet"));
+  EXPECT_EQ(reader_.pod_count(), 0U);
   EXPECT_EQ(changes_, 2);
 
   reader_.AskWhile(true);

@@ -77,6 +77,7 @@ class Inspector {
   Basis basis_;
   MonoTime read_at_;
   bool read_in_this_update_ = false;
+  std::optional<MonoTime> awaits_scan_until_;  // while a file with the first MIG layout waits
 
   // A driver goes in parts, and its calls may fail only much later. Some pods never see a part.
   struct DriverParts {

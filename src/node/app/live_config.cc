@@ -47,10 +47,12 @@ const char* HowToCorrect(const config::Settings& settings) {
 }
 
 Error Refusal(const config::Settings& settings, const Lack& lack) {
+  // The steps for devices can begin with their own purpose.
+  const std::string lead = lack.subject == kDevicesSubject ? "; " : "; to use it, ";
   return Error(Code::kInvalidArgument,
                fmt::format("configuration file {}: pods would not get their GPUs: {}{}",
                            settings.common.config_file, lack.text,
-                           lack.next_step.empty() ? "" : "; to use it, " + lack.next_step));
+                           lack.next_step.empty() ? "" : lead + lack.next_step));
 }
 
 Sight Joined(const Sight& one, const Sight& other) {
