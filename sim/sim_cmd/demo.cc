@@ -180,6 +180,7 @@ Status Demo::SetLoad(bool busy) {
     for (const unsigned slot : held_) {
       Gpu& gpu = machine.gpus[slot];
       const auto memory = static_cast<Gpu::Number>(gpu.memory_mib);
+      gpu.BeforeLoadChanges(WallClockUs());
       gpu.load = busy ? kLoad : idle.load;
       gpu.memory_used_mib = busy ? memory * 3 / 4 : idle.memory_used_mib;
       // Larger GPUs draw more: an H100 about 600 W, and a T4 about 100 W.

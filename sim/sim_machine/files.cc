@@ -351,7 +351,6 @@ void AddPciDevice(Files& files, const Machine& machine, unsigned slot) {
   files[directory + "/config"] = Text(std::string(256, '\0'), 0644);  // without capabilities
   if (machine.driver_loaded) files[directory + "/driver"] = LinkTo("../../drivers/nvidia");
 
-  constexpr unsigned kHopper = 9;
   const Gpu::Number highest = gpu.architecture >= kHopper ? 5 : gpu.architecture >= kAmpere ? 4 : 3;
   const auto speed = [&](Gpu::Number generation) {
     constexpr const char* kSpeeds[] = {"2.5", "5.0", "8.0", "16.0", "32.0"};

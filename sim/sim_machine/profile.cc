@@ -186,6 +186,7 @@ Gpu::Number CoresOf(unsigned pci_id) {
 void MakeIntegrated(Gpu& gpu) {
   gpu.on_pci_bus = false;
   gpu.event_types = 0;
+  gpu.gpm = 0;
   gpu.load = gpu.power = gpu.temperature = gpu.display = gpu.ecc_errors = gpu.compute_mode = -1;
   gpu.remap_pending = gpu.remap_failure = gpu.unrepairable = gpu.sram_threshold = -1;
   gpu.clock_reasons = gpu.pcie_replay_rate = gpu.encoder_load = gpu.decoder_load = -1;
@@ -216,6 +217,8 @@ void ReadGpus(const Value& map, const std::string& identity, unsigned most, Mach
   if (gpu.reserved_kib > gpu.memory_mib << 10U) fields.Mistake("reservedKiB exceeds memoryMiB");
   std::tie(gpu.compute_major, gpu.compute_minor) = TwoNumbers(fields.Text("computeCapability"));
   fields.ReadNumber("architecture", gpu.architecture);
+  gpu.gpm = gpu.architecture >= kHopper ? 1 : 0;
+  fields.ReadNumber("gpm", gpu.gpm);
   fields.ReadNumber("brand", gpu.brand);
   fields.ReadNumber("pciId", gpu.pci_id);
   gpu.cores = CoresOf(gpu.pci_id);

@@ -2,7 +2,7 @@
 # nvml* is visible outside, so that dlclose really unloads it.
 set(state ${CMAKE_SOURCE_DIR}/sim/sim_state)
 add_library(sim_nvml SHARED
-  confidential_api.cc event_api.cc gpu_api.cc library.cc mig_api.cc ${state}/mig.cc ${state}/state.cc
+  confidential_api.cc event_api.cc gpm_api.cc gpu_api.cc library.cc mig_api.cc ${state}/mig.cc ${state}/state.cc
   memory_limits_api.cc mig_change_api.cc process_api.cc use_api.cc ${CMAKE_SOURCE_DIR}/src/lib/base/result.cc)
 target_include_directories(sim_nvml PRIVATE ${CMAKE_SOURCE_DIR}/sim ${CMAKE_SOURCE_DIR}/src/lib ${CMAKE_SOURCE_DIR}/src/gpu)
 target_compile_options(sim_nvml PRIVATE

@@ -14,6 +14,27 @@ NVML_API int nvmlDeviceGetUtilizationRates(Handle device, abi::Utilization* rate
   return Set(rates, abi::Utilization{.gpu = static_cast<unsigned>(load),
                                      .memory = static_cast<unsigned>(target.gpu.memory_load)});
 }
+NVML_API int nvmlDeviceGetSamples(Handle device, int kind, std::uint64_t since_us, int* type,
+                                  unsigned* count, abi::Sample* samples) {
+  NVML_BEGIN_ON(device, kGpu);
+  constexpr unsigned kKept = 71;  // by an H200
+  const Gpu& gpu = target.gpu;
+  if (type == nullptr || count == nullptr || (samples != nullptr && *count == 0))
+    return kInvalidArgument;
+  if (kind != abi::kLoadSamples || gpu.mig_mode || gpu.load < 0) return kNotSupported;
+  *type = abi::kValueUnsignedInt;
+  if (samples == nullptr) return Set(count, kKept);
+  const std::uint64_t period = gpu.sample_length_us(), now = WallClockUs();
+  unsigned found = 0;
+  for (std::uint64_t at = (now / period - (kKept - 1)) * period; at <= now && found < *count;
+       at += period) {
+    const Gpu::Number load = gpu.LoadOfSample(at);
+    if (at <= since_us || load < 0) continue;
+    samples[found].timestamp_us = at;
+    samples[found++].value = static_cast<unsigned>(load);
+  }
+  return found == 0 ? kNotFound : Set(count, found);
+}
 NVML_API int nvmlDeviceGetMemoryInfo_v2(Handle device, abi::MemoryV2* memory) {
   NVML_BEGIN_ON(device, kGpu | kMig);
   if (memory == nullptr) return kInvalidArgument;

@@ -85,13 +85,16 @@ class Replay {
 int AnswerCall(std::string_view function, nvml::Signature signature, nvml::Words words) {
   // A recording asks for all samples, and a plugin for those since its last poll.
   if (function == "nvmlDeviceGetProcessUtilization") words[3] = 0;
+  if (function == "nvmlDeviceGetSamples") words[2] = 0;
   const record::Arguments arguments(signature, words);
   const auto as_it_is = [](std::uintptr_t handle, auto) {
     return static_cast<std::uint32_t>(handle);
   };
   const bool waits = function.contains("EventSetWait");
   const Answer& answer = Replay::Get().Next(
-      waits ? kEventsKey : record::CallKey(function, arguments.Inputs(as_it_is)));
+      waits ? kEventsKey
+            : record::CallKey(function,
+                              record::WithSampledGpu(function, arguments.Inputs(as_it_is))));
   while (answer.duration.count() < 0) std::this_thread::sleep_for(std::chrono::hours(1));
   if (waits && answer.status == nvml::kTimeout) {
     std::this_thread::sleep_for(std::chrono::milliseconds(static_cast<unsigned>(words[2])));

@@ -35,6 +35,10 @@ inline constexpr auto kFunctions = std::to_array<std::string_view>(
      "nvmlDeviceGetGridLicensableFeatures_v4", "nvmlDeviceGetMaxClockInfo", "nvmlDeviceGetFanSpeed",
      "nvmlDeviceGetPowerManagementLimit", "nvmlDeviceGetPowerManagementLimitConstraints",
      "nvmlDeviceGetEnforcedPowerLimit", "nvmlDeviceGetPowerManagementDefaultLimit",
+     "nvmlDeviceGetSamples",
+     // GPM
+     "nvmlGpmQueryDeviceSupport", "nvmlGpmSampleAlloc", "nvmlGpmSampleFree", "nvmlGpmSampleGet",
+     "nvmlGpmMetricsGet",
      // confidential computing
      "nvmlSystemGetConfComputeSettings", "nvmlSystemGetConfComputeGpusReadyState",
      // processes

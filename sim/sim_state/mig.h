@@ -37,7 +37,7 @@ inline const MigProfile& ProfileOf(const Gpu& gpu, const MigDevice& device) {
 // "1g.10gb"; "1c.2g.20gb" if the device is only a part of its GPU instance.
 std::string MigName(const Gpu& gpu, const MigDevice& device);
 
-inline constexpr unsigned kAmpere = 7;  // Gpu::architecture
+inline constexpr unsigned kAmpere = 7, kHopper = 9;  // Gpu::architecture
 
 // Compute slices by the number of a compute instance's profile, which is also its id.
 inline constexpr unsigned kComputeSlices[] = {1, 2, 3, 4, 7, 8, 6};

@@ -22,7 +22,7 @@
 
 namespace ndp::sim {
 
-inline constexpr std::uint64_t kMagic = 0x394D'4953'5044'4E;  // "NDPSIM9": the layout's version
+inline constexpr std::uint64_t kMagic = 0x414D'4953'5044'4E;  // "NDPSIMA": the layout's version
 inline constexpr unsigned kMaxGpus = 32;
 inline constexpr unsigned kMaxLinks = 18;
 inline constexpr unsigned kMaxMigDevices = 8;  // of one GPU
@@ -135,6 +135,13 @@ struct Gpu {
   Number bmc_power_limit = -1;                        // -1: there is none
   Number power_violation = 0, thermal_violation = 0;  // nanoseconds
   Number load = 0, memory_used_mib = 0, power = 60;   // percent, MiB, watts
+  Number gpm = 0;
+  // What GPM counts, in hundredths of a percent.
+  Number sm_activity = -1;  // -1: as much as the load
+  Number tensor_activity = 0, memory_activity = 0;
+  Number pcie_sent = 0;  // MiB/s
+  // With a period, the GPU has its load and activity only at the start of each one.
+  Number burst_ms = 0, burst_period_ms = 0;
   Number nvlinks_down = 0, fabric_health = 0, clock_reasons = 0, unrepairable = 0;
   Number pcie_lanes = 16, pcie_replay_rate = 0;
   Number pcie_generation = 0;  // 0: the highest that the GPU has
@@ -163,14 +170,54 @@ struct Gpu {
   std::uint64_t sample_period_us = 0;  // 0: a new load shows at once
   std::uint64_t load_since_us = 0;
   Number earlier_load = 0;  // of the last sample before that time
+  // GPM's counters: each metric times microseconds.
+  struct Work {
+    double engine = 0, sm = 0, tensor = 0, memory = 0, pcie_sent = 0;
+  };
+  Work earlier_work;  // until that time
 
   std::uint64_t LastSampleAt(std::uint64_t now_us) const {
     return sample_period_us == 0 ? now_us : now_us - now_us % sample_period_us;
   }
+  // How long the GPU works between two times.
+  std::uint64_t WorkingUs(std::uint64_t from_us, std::uint64_t to_us) const {
+    const auto until = [this](std::uint64_t time_us) {
+      if (burst_period_ms <= 0) return time_us;
+      const auto period = static_cast<std::uint64_t>(burst_period_ms) * 1000;
+      const auto burst =
+          static_cast<std::uint64_t>(std::clamp<Number>(burst_ms, 0, burst_period_ms)) * 1000;
+      return time_us / period * burst + std::min(time_us % period, burst);
+    };
+    return until(std::max(from_us, to_us)) - until(from_us);
+  }
+  // Each sample covers the time since the previous one.
+  std::uint64_t sample_length_us() const {
+    return sample_period_us != 0 ? sample_period_us : 200'000;
+  }
+  Number LoadOfSample(std::uint64_t at_us) const {
+    if (at_us < load_since_us) return earlier_load;
+    if (load < 0) return load;
+    const std::uint64_t length = sample_length_us();
+    return load * static_cast<Number>(WorkingUs(at_us - length, at_us)) /
+           static_cast<Number>(length);
+  }
   Number SampledLoadAt(std::uint64_t now_us) const {
-    return sample_period_us != 0 && LastSampleAt(now_us) < load_since_us ? earlier_load : load;
+    return LoadOfSample(sample_period_us == 0 ? std::max(now_us, load_since_us)
+                                              : LastSampleAt(now_us));
+  }
+  Work WorkAt(std::uint64_t now_us) const {
+    const auto time = static_cast<double>(WorkingUs(load_since_us, now_us));
+    const auto times = [time](Number rate) {
+      return time * static_cast<double>(std::max<Number>(rate, 0));
+    };
+    return {.engine = earlier_work.engine + times(load),
+            .sm = earlier_work.sm + (sm_activity < 0 ? times(load) : times(sm_activity) / 100),
+            .tensor = earlier_work.tensor + times(tensor_activity) / 100,
+            .memory = earlier_work.memory + times(memory_activity) / 100,
+            .pcie_sent = earlier_work.pcie_sent + times(pcie_sent)};
   }
   void BeforeLoadChanges(std::uint64_t now_us) {
+    earlier_work = WorkAt(now_us);
     earlier_load = SampledLoadAt(now_us);
     load_since_us = now_us;
   }

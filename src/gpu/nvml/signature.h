@@ -48,7 +48,8 @@ std::uintptr_t ToWord(T value) {
 
 template <typename T>
 concept IsHandle = std::same_as<T, abi::Device> || std::same_as<T, abi::EventSet> ||
-                   std::same_as<T, abi::GpuInstance> || std::same_as<T, abi::ComputeInstance>;
+                   std::same_as<T, abi::GpuInstance> || std::same_as<T, abi::ComputeInstance> ||
+                   std::same_as<T, abi::GpmSample>;
 
 template <typename T>
 consteval Parameter StructParameter() {
@@ -58,6 +59,9 @@ consteval Parameter StructParameter() {
   } else if constexpr (requires { &T::version; }) {
     // Padding has random bytes, so in such a struct only the version counts.
     out.input = std::has_unique_object_representations_v<T> ? sizeof(T) : sizeof(T::version);
+  }
+  if constexpr (std::same_as<T, abi::GpmMetrics>) {
+    out.size = offsetof(T, metrics) + abi::kGpmMetricsAsked * sizeof(abi::GpmMetric);
   }
   if constexpr (requires(T value) { requires IsHandle<decltype(value.device)>; }) {
     out.handle_at = offsetof(T, device);

@@ -88,6 +88,13 @@ std::string CallKey(std::string_view function, std::span<const std::string> inpu
   return key;
 }
 
+Texts WithSampledGpu(std::string_view function, Texts inputs) {
+  thread_local std::string gpu;
+  if (function == "nvmlGpmSampleGet") gpu = inputs.front();
+  if (function == "nvmlGpmMetricsGet") inputs.push_back(gpu);
+  return inputs;
+}
+
 Arguments::Arguments(nvml::Signature signature, const nvml::Words& words)
     : signature_(signature), words_(words) {
   for (std::size_t i = 0; i < signature_.size(); ++i) room_[i] = Length(i);

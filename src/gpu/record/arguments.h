@@ -25,6 +25,10 @@ std::optional<std::string> FromHex(std::string_view text);
 // Equal for calls that ask the same.
 std::string CallKey(std::string_view function, std::span<const std::string> inputs);
 
+// nvmlGpmMetricsGet does not name a GPU, so this adds the one that the thread has sampled last to
+// its inputs. Pass each call through it.
+Texts WithSampledGpu(std::string_view function, Texts inputs);
+
 class Arguments {
  public:
   // Before the call, which overwrites the lengths of lists.

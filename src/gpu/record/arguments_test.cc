@@ -69,5 +69,21 @@ TEST(Arguments, AStructHasTheNameOfAHandleAndTheDashesOfAUuid) {
   EXPECT_THAT(copy.cluster_uuid, testing::ElementsAreArray(fabric.cluster_uuid));
 }
 
+TEST(Arguments, MetricsOfGpmBelongToTheGpuThatWasSampledLast) {
+  abi::GpmMetrics request{.version = abi::kGpmMetricsV1};
+  const Arguments call = ArgumentsOf(&request);
+  EXPECT_THAT(WithSampledGpu("nvmlGpmSampleGet", {"#1", "#9"}), ElementsAre("#1", "#9"));
+  WithSampledGpu("nvmlGpmSampleGet", {"#2", "#9"});
+  EXPECT_THAT(WithSampledGpu("nvmlGpmMetricsGet", call.Inputs(Seven)),
+              ElementsAre("01000000", "#2"));
+
+  request.metrics[abi::kGpmMetricsAsked - 1].value = 0.65;
+  const Texts out = call.Outputs(true, Seven);
+  EXPECT_LT(out[0].size(), 2000U);
+  request = {};
+  call.Fill(out);
+  EXPECT_EQ(request.metrics[abi::kGpmMetricsAsked - 1].value, 0.65);
+}
+
 }  // namespace
 }  // namespace ndp::record

@@ -59,8 +59,9 @@ class CallJournal final : public nvml::CallObserver {
 
   void Before(const char* function, nvml::Signature signature, const nvml::Words& words) override {
     const Arguments arguments(signature, words);
-    const Texts inputs =
-        arguments.Inputs([this](std::uintptr_t handle, auto) { return Name(handle, ""); });
+    const Texts inputs = WithSampledGpu(
+        function,
+        arguments.Inputs([this](std::uintptr_t handle, auto) { return Name(handle, ""); }));
     AppendToJournal(doc::MapOf({{"call", function},
                                 {"in", ToList(inputs)},
                                 {"thread", syscall(SYS_gettid)},

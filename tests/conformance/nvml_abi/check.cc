@@ -113,6 +113,39 @@ struct Header<abi::Utilization> : Pair<abi::Utilization, nvmlUtilization_t> {
 };
 
 template <>
+struct Header<abi::Sample> : Pair<abi::Sample, nvmlSample_t> {
+  FIELD(timestamp_us, timeStamp);
+  FIELD(value, sampleValue.uiVal);
+};
+
+template <>
+struct Header<abi::GpmSupport> : Pair<abi::GpmSupport, nvmlGpmSupport_t> {
+  FIELD(version, version);
+  FIELD(supported, isSupportedDevice);
+};
+
+template <>
+struct Header<abi::GpmMetric> : Pair<abi::GpmMetric, nvmlGpmMetric_t> {
+  FIELD(id, metricId);
+  FIELD(nvml_return, nvmlReturn);
+  FIELD(value, value);
+  FIELD(names, metricInfo);
+};
+
+// The length of its array depends on the header's version.
+template <>
+struct Header<abi::GpmMetrics> {
+  using Ours = abi::GpmMetrics;
+  using Theirs = nvmlGpmMetricsGet_t;
+  static_assert(sizeof(Ours) >= sizeof(Theirs));
+  static_assert(offsetof(Ours, metrics) == offsetof(Theirs, metrics));
+  FIELD(version, version);
+  FIELD(count, numMetrics);
+  FIELD(first, sample1);
+  FIELD(second, sample2);
+};
+
+template <>
 struct Header<abi::ProcessInfo> : Pair<abi::ProcessInfo, nvmlProcessInfo_t> {
   FIELD(pid, pid);
   FIELD(used_bytes, usedGpuMemory);
@@ -262,6 +295,10 @@ struct Header<abi::OpaqueEventSet> {
   using Theirs = nvmlEventSet_st;
 };
 template <>
+struct Header<abi::OpaqueGpmSample> {
+  using Theirs = nvmlGpmSample_st;
+};
+template <>
 struct Header<abi::OpaqueGpuInstance> {
   using Theirs = nvmlGpuInstance_st;
 };
@@ -385,6 +422,23 @@ NUMBER(abi::kFieldSyncBoostViolation, NVML_FI_DEV_PERF_POLICY_SYNC_BOOST);
 NUMBER(abi::kFieldBoardLimitViolation, NVML_FI_DEV_PERF_POLICY_BOARD_LIMIT);
 NUMBER(abi::kFieldLowLoadViolation, NVML_FI_DEV_PERF_POLICY_LOW_UTILIZATION);
 NUMBER(abi::kFieldReliabilityViolation, NVML_FI_DEV_PERF_POLICY_RELIABILITY);
+
+NUMBER(abi::kLoadSamples, NVML_GPU_UTILIZATION_SAMPLES);
+NUMBER(abi::kValueUnsignedInt, NVML_VALUE_TYPE_UNSIGNED_INT);
+NUMBER(abi::kGpmSupportV1, NVML_GPM_SUPPORT_VERSION);
+NUMBER(abi::kGpmMetricsV1, NVML_GPM_METRICS_GET_VERSION);
+NUMBER(abi::kGpmEngine, NVML_GPM_METRIC_GRAPHICS_UTIL);
+NUMBER(abi::kGpmSm, NVML_GPM_METRIC_SM_UTIL);
+NUMBER(abi::kGpmOccupancy, NVML_GPM_METRIC_SM_OCCUPANCY);
+NUMBER(abi::kGpmTensor, NVML_GPM_METRIC_ANY_TENSOR_UTIL);
+NUMBER(abi::kGpmMemory, NVML_GPM_METRIC_DRAM_BW_UTIL);
+NUMBER(abi::kGpmFp64, NVML_GPM_METRIC_FP64_UTIL);
+NUMBER(abi::kGpmFp32, NVML_GPM_METRIC_FP32_UTIL);
+NUMBER(abi::kGpmFp16, NVML_GPM_METRIC_FP16_UTIL);
+NUMBER(abi::kGpmPcieSent, NVML_GPM_METRIC_PCIE_TX_PER_SEC);
+NUMBER(abi::kGpmPcieReceived, NVML_GPM_METRIC_PCIE_RX_PER_SEC);
+NUMBER(abi::kGpmNvLinkReceived, NVML_GPM_METRIC_NVLINK_TOTAL_RX_PER_SEC);
+NUMBER(abi::kGpmNvLinkSent, NVML_GPM_METRIC_NVLINK_TOTAL_TX_PER_SEC);
 
 NUMBER(nvml::ComputeMode::kDefault, NVML_COMPUTEMODE_DEFAULT);
 NUMBER(nvml::ComputeMode::kExclusiveProcess, NVML_COMPUTEMODE_EXCLUSIVE_PROCESS);
