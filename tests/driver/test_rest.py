@@ -13,7 +13,7 @@ POLLS = 20
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("devices", "layout", "most"), [(8, None, 170), (8, "all-disabled", 170), (56, None, 1500),
+@pytest.mark.parametrize(("devices", "layout", "most"), [(8, None, 178), (8, "all-disabled", 178), (56, None, 1500),
                                                        (56, "all-1g.10gb", 1500)],
                          ids=["whole GPUs", "whole GPUs with a layout", "MIG", "MIG with a layout"])
 @pytest.mark.parametrize("branch", BRANCHES)
@@ -28,6 +28,7 @@ def test_kernel_calls_for_each_poll_and_scan_of_eight_gpus(machine, branch, devi
     calls, reads = machine.kernel.calls, machine.gpus[7].temperature_reads
     machine.until_polled(7, POLLS)
     each = (machine.kernel.calls - calls) / (machine.gpus[7].temperature_reads - reads)
+    print(f"{each:.0f} kernel calls for each poll and scan")
     assert 0 < each <= most
 
 

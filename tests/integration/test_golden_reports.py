@@ -37,6 +37,7 @@ def faults(node):
     eventually(lambda: all(gpu["pods"] for gpu in plugin.status()["gpus"][:3]), "the pod is known")
     node.sim("set --memory-used 62976")
     eventually(lambda: all(gpu["use"]["memoryUsedMiB"] for gpu in plugin.status()["gpus"][:3]), "its memory is read")
+    eventually(lambda: all(gpu["use"]["smActivityPercent"] for gpu in plugin.status()["gpus"][:3]), "GPM has answered")
     node.xid(0, 48)
     node.ndp("health", "fence", "1", "--reason", "fan")
     node.wait_for(allocatable=1)

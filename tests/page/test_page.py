@@ -88,6 +88,7 @@ def test_many_faults_keep_the_headline_short_and_their_commands_can_be_copied(no
     head = ("8 GPUs, 4 healthy, 4 free. GPU 7 needs a reboot (fenced). "
             "GPUs 5, 6 need a reset. GPU 0 is degraded. GPU 1 is fenced.")
     eventually(lambda: plugin.status()["summary"] == head, "the plugin has seen all of it")
+    eventually(lambda: plugin.status()["gpus"][0]["use"]["smActivityPercent"] == 97, "the means have the load")
     browser.get(plugin.url)
     assert text(browser, "h1") == "8 GPUs, 4 healthy, 4 free.\nGPU 7 needs a reboot (fenced)."
     assert head in " ".join(text(browser).split())

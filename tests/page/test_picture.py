@@ -31,24 +31,26 @@ def test_the_picture_shows_what_the_page_says(node, serve, browser):
     eventually(lambda: plugin.status().get("links"), "the links, by which pods get their GPUs, are read")
     indices = {gpu["uuid"]: gpu["index"] for gpu in plugin.status()["gpus"]}
     busy = {}
-    pods = (("llama-finetune-0", 4, 97, 71680, 655), ("inference-7d9f8", 1, 41, 30720, 310),
-            ("train-resnet", 1, 0, 12288, 95))
+    pods = (("llama-finetune-0", 4, 97, 88, 71680, 655), ("inference-7d9f8", 1, 41, 12, 30720, 310),
+            ("train-resnet", 1, 0, 0, 12288, 95))
     held = {pod: [indices[uuid] for uuid in node.allocate(count, pod=pod)["devices"]] for pod, count, *_ in pods}
     eventually(lambda: all(plugin.named_status()["gpus"][gpus[0]]["pods"] == [f"default/{pod}"]
                            for pod, gpus in held.items()),
                "the pods have names", pause=0.2)
-    for pod, _, load, memory, power in pods:
+    for pod, _, load, sm, memory, power in pods:
         for gpu in held[pod]:
-            busy[gpu] = power * 1000
-            node.sim(f"set --gpu {gpu} --load {load} --memory-used {memory} --power {power}")
+            busy[gpu] = [load, sm, power * 1000]
+            node.sim(f"set --gpu {gpu} --load {load} --sm-activity {sm * 100} --memory-used {memory} --power {power}")
     node.xid(held["train-resnet"][0], 48)
 
     def is_complete():
         status = plugin.named_status()
         return (status.get("links") and {each["reason"] for each in status["conditions"]} == {"Xid48", "RecoveryAction"}
                 and all(each.get("podNames") for each in status["conditions"])
-                and all(gpu.get("use") for gpu in status["gpus"])
-                and all(status["gpus"][gpu]["use"]["powerMilliwatts"] == power for gpu, power in busy.items()))
+                and all("smActivityPercent" in gpu["use"] for gpu in status["gpus"])
+                and all([status["gpus"][gpu]["use"][key] for key in ("loadPercent", "smActivityPercent",
+                                                                     "powerMilliwatts")] == use
+                        for gpu, use in busy.items()))
 
     eventually(is_complete, "the plugin has seen all of it", pause=0.1)
     browser.execute_cdp_cmd("Emulation.setEmulatedMedia",

@@ -59,5 +59,49 @@ TEST_F(SumByPodTest, GivesOnlySumsThatAreKnown) {
   }
 }
 
+TEST(MeanLoadPercent, IsZeroOnlyWithoutWork) {
+  const struct {
+    std::optional<double> mean;
+    std::optional<unsigned> momentary, load;
+  } cases[] = {{0.0, 0, 0},
+               {0.049, 0, 0},
+               {0.05, 0, 1},
+               {1.49, 0, 1},
+               {9.7, 100, 10},
+               {100.0, 0, 100},
+               {std::nullopt, 87, 87},
+               {std::nullopt, std::nullopt, std::nullopt}};
+  for (const auto& each : cases) {
+    EXPECT_EQ(
+        MeanLoadPercent({.load_percent = each.momentary, .mean = {.load_percent = each.mean}}),
+        each.load)
+        << each.mean.value_or(-1);
+  }
+}
+
+TEST(IdlePods, AreThoseWithoutLoadOrVideo) {
+  using Times = std::map<std::string, WallTime>;
+  const WallTime then(std::chrono::seconds(100)), now(std::chrono::seconds(130));
+  const nvml::ProcessUse idle{.load_percent = 0}, busy{.load_percent = 1};
+  const nvml::ProcessUse video{.load_percent = 0, .uses_video = true};
+  const struct {
+    const char* what;
+    PartialUse use;
+    Times idle_since;
+  } cases[] = {
+      {"both are idle", {.pods = {{"old", idle}, {"new", idle}}}, {{"old", then}, {"new", now}}},
+      {"one works", {.pods = {{"old", busy}, {"new", idle}}}, {{"new", now}}},
+      {"the load is unknown", {.pods = {{"old", nvml::ProcessUse()}}}, {}},
+      {"one encodes",
+       {.pods = {{"old", idle}, {"new", video}}, .uses_video = true},
+       {{"old", then}}},
+      {"an unknown one encodes", {.pods = {{"old", idle}, {"new", idle}}, .uses_video = true}, {}},
+  };
+  for (const auto& each : cases) {
+    EXPECT_EQ(IdlePods(each.use, {.idle_since = {{"old", then}}}, now), each.idle_since)
+        << each.what;
+  }
+}
+
 }  // namespace
 }  // namespace ndp::health

@@ -124,6 +124,9 @@ struct Reader {
     } else if constexpr (std::is_integral_v<T> || std::is_enum_v<T>) {
       if (!Expect(value.kind() == Kind::kInt)) return false;
       data = static_cast<T>(value.AsInt().value_or(0));
+    } else if constexpr (std::same_as<T, double>) {
+      if (!Expect(value.kind() == Kind::kInt || value.kind() == Kind::kFloat)) return false;
+      data = value.AsFloat().value_or(0);
     } else if constexpr (IsTimeAsText<T, Format>) {
       const auto time = ParseWallTime(value.Text());
       if (!Expect(value.is_scalar()) || !time) return false;

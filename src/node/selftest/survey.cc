@@ -15,17 +15,21 @@ namespace {
 void LetAPluginPoll(const SelftestOptions& options) {
   TemporaryPlugin plugin(options);
   if (!plugin.Start({.survey = true}).ok()) return;
-  // The time of the last answer has whole seconds. Three different ones span several polls.
+  // Three answers at different times span a regular poll. GPM has values only after its second
+  // sample, which is a second later.
   constexpr std::size_t kAnswerTimes = 3;
-  std::set<report::Time> answers;
+  constexpr Duration kUntilSecondSample = std::chrono::milliseconds(1500);
+  std::set<WallTime> answers;
   const auto has_polled = [&](const report::NodeReport& node) {
     const auto is_polled = [](const report::GpuReport& gpu) { return gpu.use.has_value(); };
     if (std::ranges::none_of(node.gpus, is_polled)) {
       return std::ranges::any_of(node.conditions, &report::ConditionReport::blocks) ||
              (node.driver.platform != "nvml" && !node.resources.empty());
     }
-    if (node.driver.links_read) answers.insert(node.driver.last_answer);
-    return answers.size() == kAnswerTimes;
+    const auto answer = ParseWallTime(node.driver.last_answer);
+    if (!node.driver.links_read || !answer) return false;
+    if (answers.size() < kAnswerTimes) answers.insert(*answer);
+    return answers.size() == kAnswerTimes && *answer - *answers.rbegin() >= kUntilSecondSample;
   };
   (void)plugin.AwaitStatus(has_polled, options.limit, "the polls");
 }

@@ -4,6 +4,7 @@
 #include <sys/utsname.h>
 
 #include <algorithm>
+#include <cmath>
 #include <cstdint>
 #include <optional>
 #include <string_view>
@@ -20,6 +21,7 @@ namespace {
 
 using Sample = nvml::HealthSample;
 using Use = nvml::UseSample;
+using Mean = nvml::MeanUse;
 using Rows = Sample::RemappedRows;
 using Value = std::optional<double>;
 
@@ -54,13 +56,25 @@ constexpr int kMega = 1000 * 1000;
 constexpr int kGiga = 1000 * kMega;
 constexpr int kMebi = 1024 * 1024;
 
+template <auto Field>
+Value RatioOfMean(const Sample& sample) {
+  return (sample.use.mean.*Field).transform([](double percent) { return percent / 100; });
+}
+template <auto Field>
+Value BytesOfMean(const Sample& sample) {
+  return (sample.use.mean.*Field).transform([](double mib) { return std::round(mib * kMebi); });
+}
+Value EngineActivity(const Sample& sample) {
+  const Value mean = RatioOfMean<&Mean::load_percent>(sample);
+  return mean ? mean : Divided<&Use::load_percent, 100>(sample);
+}
+
 enum class Kind { kGauge, kCounter };
 
 struct Field {
   std::string_view name, help;
   Value (*read)(const Sample&);
   Kind kind = Kind::kGauge;
-  std::string_view prefix = "DCGM_FI_DEV_";
 };
 
 constexpr Field kFields[] = {
@@ -94,9 +108,6 @@ constexpr Field kFields[] = {
      OfUse<&Use::energy_millijoules>, Kind::kCounter},
     {"PCIE_REPLAY_COUNTER", "PCIe replays.", OfSample<&Sample::pcie_replays>, Kind::kCounter},
     {"GPU_UTIL", "Load in percent.", OfUse<&Use::load_percent>},
-    {"GR_ENGINE_ACTIVE",
-     "An approximation: DCGM_FI_DEV_GPU_UTIL divided by 100, and not a profiling counter.",
-     Divided<&Use::load_percent, 100>, Kind::kGauge, "DCGM_FI_PROF_"},
     {"MEM_COPY_UTIL", "Load of the memory in percent.", OfUse<&Use::memory_load_percent>},
     {"ENC_UTIL", "Load of the encoders in percent.", OfUse<&Use::encoder_load_percent>},
     {"DEC_UTIL", "Load of the decoders in percent.", OfUse<&Use::decoder_load_percent>},
@@ -149,9 +160,6 @@ constexpr Field kFields[] = {
      Divided<&Use::energy_millijoules, 1000>, Kind::kCounter},
     {"PCIE_REPLAY_TOTAL", "PCIe replays.", OfSample<&Sample::pcie_replays>, Kind::kCounter},
     {"GPU_UTIL_RATIO", "Utilization from 0 to 1.", Divided<&Use::load_percent, 100>},
-    {"GR_ENGINE_UTIL_RATIO",
-     "An approximation: DCGM_FI_DEV_GPU_UTIL_RATIO, and not a profiling counter.",
-     Divided<&Use::load_percent, 100>, Kind::kGauge, "DCGM_FI_PROF_"},
     {"MEMORY_UTIL_RATIO", "Utilization of the memory from 0 to 1.",
      Divided<&Use::memory_load_percent, 100>},
     {"ENC_UTIL_RATIO", "Utilization of the encoders from 0 to 1.",
@@ -170,6 +178,40 @@ constexpr Field kFields[] = {
     {"ROW_REMAP_FAILED", "1 if a row could not be remapped.", OfRows<&Rows::failure>},
 };
 
+// dcgm-exporter 4.9 has renamed these, and kept their units.
+struct ProfilingField {
+  std::string_view name, new_name, help;
+  Value (*read)(const Sample&);
+};
+
+constexpr ProfilingField kProfilingFields[] = {
+    {"GR_ENGINE_ACTIVE", "GR_ENGINE_UTIL_RATIO",
+     "Share of the time in which the GPU ran a kernel. Without GPM, an approximation.",
+     EngineActivity},
+    {"SM_ACTIVE", "SM_UTIL_RATIO", "Share of the multiprocessors that were busy.",
+     RatioOfMean<&Mean::sm_percent>},
+    {"SM_OCCUPANCY", "SM_OCCUPANCY_RATIO", "Active warps, as a share of the most that fit.",
+     RatioOfMean<&Mean::occupancy_percent>},
+    {"PIPE_TENSOR_ACTIVE", "TENSOR_UTIL_RATIO",
+     "Share of the time in which the tensor cores worked.", RatioOfMean<&Mean::tensor_percent>},
+    {"DRAM_ACTIVE", "DRAM_UTIL_RATIO", "Share of the memory's bandwidth that was used.",
+     RatioOfMean<&Mean::memory_percent>},
+    {"PIPE_FP64_ACTIVE", "FP64_UTIL_RATIO", "Share of the time in which the FP64 units worked.",
+     RatioOfMean<&Mean::fp64_percent>},
+    {"PIPE_FP32_ACTIVE", "FP32_UTIL_RATIO", "Share of the time in which the FP32 units worked.",
+     RatioOfMean<&Mean::fp32_percent>},
+    {"PIPE_FP16_ACTIVE", "FP16_UTIL_RATIO", "Share of the time in which the FP16 units worked.",
+     RatioOfMean<&Mean::fp16_percent>},
+    {"PCIE_TX_BYTES", "PCIE_TX_BYTES_PER_SECOND", "Bytes per second sent over PCIe.",
+     BytesOfMean<&Mean::pcie_sent_mib>},
+    {"PCIE_RX_BYTES", "PCIE_RX_BYTES_PER_SECOND", "Bytes per second received over PCIe.",
+     BytesOfMean<&Mean::pcie_received_mib>},
+    {"NVLINK_TX_BYTES", "NVLINK_TX_BYTES_PER_SECOND", "Bytes per second sent over NVLink.",
+     BytesOfMean<&Mean::nvlink_sent_mib>},
+    {"NVLINK_RX_BYTES", "NVLINK_RX_BYTES_PER_SECOND", "Bytes per second received over NVLink.",
+     BytesOfMean<&Mean::nvlink_received_mib>},
+};
+
 // A GPU, or a GPU instance.
 struct Entity {
   std::optional<Sample> sample;
@@ -184,6 +226,7 @@ Sample SampleOfMig(const health::GpuUse& gpu, const std::string& uuid) {
   Use& use = sample.use;
   use.load_percent = use.memory_load_percent = std::nullopt;
   use.encoder_load_percent = use.decoder_load_percent = std::nullopt;
+  use.mean = {};
   const auto own = [&](unsigned nvml::MigMemory::* field) {
     return gpu.parts.mig.contains(uuid) ? std::optional(gpu.parts.mig.at(uuid).*field)
                                         : std::nullopt;
@@ -222,8 +265,9 @@ std::uint64_t LastXid(const report::NodeReport& node, const health::LastXids& se
   return xid;
 }
 
-void AddField(const Field& field, const Entities& entities, metrics::Registry& metrics) {
-  const std::string name = fmt::format("{}{}", field.prefix, field.name);
+void AddField(std::string_view prefix, const Field& field, const Entities& entities,
+              metrics::Registry& metrics) {
+  const std::string name = fmt::format("{}{}", prefix, field.name);
   Samples samples;
   for (const auto& [labels, entity] : entities) {
     if (!entity.sample) continue;
@@ -285,7 +329,12 @@ std::string DcgmMetricsText(const report::NodeReport& node, const health::Machin
     }
   }
   metrics::Registry metrics;
-  for (const Field& field : kFields) AddField(field, entities, metrics);
+  for (const Field& field : kFields) AddField("DCGM_FI_DEV_", field, entities, metrics);
+  for (const ProfilingField& field : kProfilingFields) {
+    for (const std::string_view name : {field.name, field.new_name}) {
+      AddField("DCGM_FI_PROF_", {name, field.help, field.read}, entities, metrics);
+    }
+  }
   AddXids(entities, metrics);
   return metrics.Text();
 }

@@ -47,6 +47,10 @@ void AddMeters(const NodeReport& node, const GpuReport& gpu, Html& html) {
   const report::UseTexts texts = report::TextsOf(node, gpu);
   html.Add("<span class=\"meters\">");
   if (const auto load = gpu.use->load_percent) AddMeter("Load", *load, 100, texts.load, html);
+  if (const auto sm = gpu.use->activity.sm_percent) {
+    AddMeter("SM activity", static_cast<std::uint64_t>(std::clamp(*sm, 0.0, 100.0)), 100,
+             texts.sm_activity, html);
+  }
   if (const auto used = gpu.use->memory_used_mib; used && gpu.memory_mib) {
     AddMeter("Memory", *used, *gpu.memory_mib, texts.memory, html);
   }

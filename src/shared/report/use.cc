@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cmath>
 #include <utility>
 
 namespace ndp::report {
@@ -25,10 +26,18 @@ std::optional<std::chrono::seconds> Age(const NodeReport& node, const Time& sinc
   return std::chrono::floor<std::chrono::seconds>(*now - std::min(*now, *then));
 }
 
+std::optional<double> RoundedPercent(std::optional<double> percent) {
+  return percent.transform([](double value) { return std::round(value * 100) / 100; });
+}
+
 UseTexts TextsOf(const UseReport& use, std::optional<std::uint64_t> memory_mib,
                  std::optional<std::chrono::seconds> idle) {
   UseTexts texts;
   if (use.load_percent) texts.load = fmt::format("{}%", *use.load_percent);
+  if (const auto sm = use.activity.sm_percent) {
+    const int decimals = *sm > 0 && *sm < 9.95 ? 1 : 0;
+    texts.sm_activity = fmt::format("{:.{}f}%", *sm, decimals);
+  }
   if (use.memory_used_mib) {
     texts.memory = fmt::format("{:.1f}{} GiB", *use.memory_used_mib / 1024.0,
                                memory_mib ? fmt::format("/{}", (*memory_mib + 512) / 1024) : "");
