@@ -273,3 +273,12 @@ def test_top_begins_with_the_most_memory_times_idle_time(fleet):
         "podUse": shares}])
     assert [(pod["name"], pod.get("idleSeconds")) for pod in json.loads(fleet.run("top", "-o", "json"))["pods"]] == [
         ("hoard", 3600), ("small", 36000), ("busy", None)]
+
+
+def test_a_recording_without_these_calls_has_the_momentary_load(node):
+    driver_root = replay(node, DOCS.parents[1] / "tests/recordings/h200-580.178.04.jsonl")
+    node.start_kubelet()
+    plugin = node.start_plugin(driver_root=driver_root, config=LASTING)
+    eventually(lambda: "idleSince" in use(plugin), "a regular poll has ended")
+    assert use(plugin)["loadPercent"] == 0 and "smActivityPercent" not in use(plugin)
+    node.wait_for(allocatable=1)
