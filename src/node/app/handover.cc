@@ -9,7 +9,8 @@
 namespace ndp::app {
 
 store::File CopyOf(const config::Option& option, const ServicePaths& paths) {
-  const std::string name = std::string(kServiceDirectory) + "/" + std::string(option.bind.copy);
+  const std::string name =
+      std::string(instances::kServiceDirectory) + "/" + std::string(option.bind.copy);
   const auto row = std::ranges::find(store::Table(), name, &store::Row::name);
   NDP_CHECK(row != store::Table().end());
   return store::File(row->id, {.plugins = paths.plugins});

@@ -9,17 +9,14 @@
 
 #include "base/result.h"
 #include "config/load.h"
+#include "instances/instances.h"
 #include "store/file.h"
 
 namespace ndp::app {
 
-// Beside the kubelet's socket. A directory, because older kubelets delete all files there.
-inline constexpr char kServiceDirectory[] = ".ndp-service-v1";
-
 struct ServicePaths {
   std::filesystem::path plugins;  // the kubelet's directory
-  std::filesystem::path directory = plugins / kServiceDirectory;
-  std::filesystem::path lock = directory / "lock";  // held while the service runs
+  std::filesystem::path directory = plugins / instances::kServiceDirectory;
   std::filesystem::path pid = directory / "pid";
   std::filesystem::path handover = directory / "from-pod";
   std::filesystem::path web = directory / "web";      // the service's status server

@@ -175,7 +175,7 @@ Error RunDevicePlugin(const config::Inputs& inputs, const std::string& version) 
   ServicePaths service;
   if (const auto known = loaded.ok() ? loaded : config::LoadWithoutFile(inputs); known.ok()) {
     service = {.plugins = known->settings.plugin.socket_dir};
-    if (os::IsLocked(service.lock)) {
+    if (instances::ServiceRuns(service.plugins)) {
       log::Init(known->settings.log);
       EndProgram(RunServiceRelay(**loop, inputs, known->settings));
     }
@@ -185,7 +185,7 @@ Error RunDevicePlugin(const config::Inputs& inputs, const std::string& version) 
     // The service reads our settings as soon as we have stopped.
     HandoverWriter handover(**loop, app.directories(), inputs, service, [&](bool handed) {
       app.SetHandoverTrouble(handover.trouble());
-      if (handed && os::IsLocked(service.lock)) app.StartAgain();
+      if (handed && instances::ServiceRuns(service.plugins)) app.StartAgain();
     });
     handover.Sync();
     (*loop)->Run();

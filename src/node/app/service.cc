@@ -53,8 +53,9 @@ Status HostService::Lock() {
     return ErrnoError(errno, "chmod " + paths_.directory.string());
   }
   // The pod holds the lock for a moment when it tests it. The loop does not run yet.
-  auto lock =
-      store::AwaitLock([this] { return os::FileLock::Acquire(paths_.lock); }, 50 * kStartPoll);
+  auto lock = store::AwaitLock(
+      [this] { return os::FileLock::Acquire(instances::ServiceLock(paths_.plugins)); },
+      50 * kStartPoll);
   if (!lock.ok()) return lock.error().WithContext("only one `ndp service` can run on a node");
   lock_ = *std::move(lock);
   std::error_code ignored;
@@ -104,7 +105,8 @@ Status HostService::Run(App& app) {
   os::EventLoop::Handle check_soon;
   const auto sockets =
       directories.Watch(paths_.plugins, [&](os::DirectoryChange, std::string_view name) {
-        if (!name.empty() && name != kServiceDirectory && !instances::IsGpuPluginSocket(name))
+        if (!name.empty() && name != instances::kServiceDirectory &&
+            !instances::IsGpuPluginSocket(name))
           return;
         check_soon = loop_.After(std::chrono::seconds(1), [&] { Check(app); });
       });
@@ -135,7 +137,7 @@ bool HostService::ReportStart(const App& app) {
 }
 
 void HostService::Check(App& app) {
-  if (!os::IsLocked(paths_.lock)) {
+  if (!instances::ServiceRuns(paths_.plugins)) {
     log::Warning("the kubelet's directory was emptied or replaced; starting again");
     return app.StartAgain();
   }

@@ -74,7 +74,7 @@ class ServiceRelay {
  private:
   void Tick() {
     if (exit_code_) return;
-    ticks_alone_ = os::IsLocked(paths_.lock) ? 0 : ticks_alone_ + 1;
+    ticks_alone_ = instances::ServiceRuns(paths_.plugins) ? 0 : ticks_alone_ + 1;
     if (ticks_alone_ >= kTicksUntilTakeover) {
       log::Info("ndp.service has exited; this instance advertises the GPUs now");
       exit_code_ = kStartAgain;

@@ -18,6 +18,13 @@
 
 namespace ndp::instances {
 
+// Beside the kubelet's socket. A directory, because older kubelets delete all files there.
+inline constexpr char kServiceDirectory[] = ".ndp-service-v1";
+// The file that `ndp service` keeps locked. `plugins` is the kubelet's directory.
+std::filesystem::path ServiceLock(const std::filesystem::path& plugins);
+// Whether `ndp service` runs, which may be this process.
+bool ServiceRuns(const std::filesystem::path& plugins);
+
 // The other plugins for gpu.nvidia.com in plugins_registry.
 struct DraPlugins {
   bool ndp = false;                         // another instance
