@@ -108,8 +108,9 @@ def test_the_pipe_waits_for_the_daemon_and_a_time_sliced_neighbor_gets_none(scen
     assert not scene.has_pipe()
     scene.mps.start()
     eventually(scene.has_pipe, "the claim has regained its pipe")
-    assert "the claim sliced still holds" in scene.dra.refusal("b", SHARES[3]) and not scene.has_pipe("sliced")
+    assert isinstance(scene.dra.prepare("b", SHARES[3]), list) and scene.has_pipe("b") and not scene.has_pipe("sliced")
     scene.dra.unprepare("sliced")
+    scene.dra.unprepare("b")
     scene.until_healed()
 
 
@@ -136,7 +137,7 @@ def test_a_new_instance_restores_a_deleted_cdi_file_with_or_without_its_pipe(sce
         assert isinstance(scene.dra.prepare("a", *SHARES[:2]), list)
         scene.until_listed("")
         node.write_config(MPS)
-        eventually(lambda: scene.mps.served() and scene.plugin.conditions(reason="HeldByPod"), "MPS waits")
+        eventually(lambda: scene.mps.served() and scene.plugin.conditions(reason="MixedSharing"), "MPS is ready")
         assert limits(scene.dra, f"a-{SHARES[0]}") == {node.uuid(0): 10240} and not scene.marks()
     scene.plugin.kill()
     shutil.rmtree(node.dir / "cdi")
@@ -195,7 +196,7 @@ def test_without_the_key_the_claim_counts_as_time_sliced(scene):
     scene.claims.write_text(scene.claims.read_text().replace(',"lostPipe":true', ""))
     scene.serve(MPS)
     eventually(scene.mps.served, "MPS is ready")
-    eventually(lambda: scene.dra.taints().keys() == set(SHARES), "the GPU is withheld")
+    eventually(lambda: scene.plugin.conditions(reason="MixedSharing") and not scene.dra.taints(), "MPS shares the GPU")
     assert not scene.has_pipe()
 
 

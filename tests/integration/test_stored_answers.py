@@ -1,10 +1,12 @@
 """After a reboot the kubelet uses old answers to Allocate. A pod whose answer no longer fits must be rejected."""
 
+import json
 import shutil
 
 import pytest
 
 from support.sim.node import GPU, eventually
+from support.sim.service import start_service
 
 MIG = "nvidia.com/mig-7g.80gb"
 MOUNTS = "--device-list-strategy=driver-mounts"
@@ -87,3 +89,24 @@ def test_an_answer_of_another_strategy_is_good_while_it_works(node):
     plugin = boot(node, pods[-1])
     assert [admitted(node, pod) for pod in pods] == [False, True, True]
     assert plugin.conditions("now has 575.57.08", reason="OutdatedAllocation", pods=[MOUNTS])
+
+
+@pytest.mark.parametrize("rebooted", [False, True])
+def test_the_service_has_an_old_mps_pod_rejected_only_if_its_pipe_directory_is_gone(node, rebooted):
+    node.up("dgx-h100", "--gpus", "1")
+    node.start_kubelet()
+    root = node.root / "run/nvidia/mps"
+    (root / GPU / "pipe").mkdir(parents=True)
+    (root / GPU / ".started").touch()
+    boot(node, MOUNTS, "--mps-root=/run/nvidia/mps", f"--mps-root-ctr-path={root}",
+         config={"sharing": {"mps": SHARED["sharing"]["timeSlicing"]}})
+    node.wait_for(allocatable=2)
+    node.allocate(1, pod="old")
+    node.plugins[-1].stop()
+    if rebooted:
+        shutil.rmtree(root)
+    (node.dir / "service.yaml").write_text(json.dumps(SHARED))
+    service = start_service(node)
+    eventually(lambda: service.conditions("old", reason="OutdatedAllocation" if rebooted else "MixedSharing"),
+               "the pod is named")
+    node.wait_for(capacity=2, allocatable=0 if rebooted else 2)

@@ -4,6 +4,7 @@
 #pragma once
 
 #include <map>
+#include <set>
 #include <span>
 #include <string>
 #include <vector>
@@ -66,8 +67,10 @@ void AdoptClaims(const std::vector<Claim>& in_files, const std::string& boot_id,
 // Blocks the devices that are in use in a way that the scheduler does not see: through the other
 // API, by a claim on their GPU or on a part of them, or by a claim from when they were shared in
 // another way. An id of another device plugin may mean any. A claim with adminAccess blocks none.
+// `exclusive`: the UUIDs of GPUs on which MPS cannot run beside a time-sliced claim.
 std::vector<Condition> FindHeldDevices(const resources::Inputs& in,
                                        std::span<const ledger::ClaimedDevice> claims, bool uses_dra,
-                                       const Shares& shares = {});
+                                       const Shares& shares = {},
+                                       const std::set<std::string>& exclusive = {});
 
 }  // namespace ndp::dra

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <map>
+#include <set>
 #include <span>
 #include <string>
 
@@ -29,10 +30,12 @@ Claim WithoutLeavingShares(Claim claim, const resources::Resources& offered,
                            const Conditions& conditions,
                            std::span<const ledger::ClaimedDevice> held);
 
-// For a new claim: kUnavailable while another claim uses the GPU of one of its shares without MPS.
-// The scheduler may not have seen the taint yet.
+// For a new claim: kUnavailable while another claim keeps MPS from the GPU of one of its shares.
+// A time-sliced claim does so only on the GPUs in `exclusive`. The scheduler may not have seen the
+// taint yet.
 Status CheckMpsNeighbors(const Claim& claim, const resources::Resources& offered,
-                         std::span<const ledger::ClaimedDevice> held);
+                         std::span<const ledger::ClaimedDevice> held,
+                         const std::set<std::string>& exclusive);
 
 using MpsGpus = std::map<std::string, mps::SharedGpu>;  // by UUID
 // `root`: the directory of MPS on the host.

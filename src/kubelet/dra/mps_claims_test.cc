@@ -135,13 +135,19 @@ TEST_F(MpsClaimsTest, OnlyAShareThatKeepsItsPipeWhileItsGpuLeavesMpsNeedsNoCheck
   EXPECT_EQ(checked("ours", "old"), "gpu-0 gpu-4");  // it moves to the daemon of "pair"
 }
 
-TEST_F(MpsClaimsTest, AShareWaitsForOtherClaimsThatHoldItsGpuWithoutMps) {
+TEST_F(MpsClaimsTest, AShareWaitsForOtherClaimsThatKeepMpsFromItsGpu) {
+  const ledger::ClaimedDevice sliced{
+      .claim = "other", .uuid = "gpu-0", .kind = ledger::ClaimedDevice::Kind::kReplica, .pipe = ""};
   const struct {
     const char* wanted;
     ledger::ClaimedDevice held;
     bool starts;
+    std::set<std::string> exclusive = {};
   } rows[] = {
       {"a:gpu-0-share-0", {.claim = "other", .uuid = "gpu-0", .pipe = ""}, false},
+      {"a:gpu-0-share-0", sliced, true},
+      {"a:gpu-0-share-0", sliced, true, {"gpu-1"}},
+      {"a:gpu-0-share-0", sliced, false, {"gpu-0"}},
       {"a:gpu-0-share-0", {.claim = "other", .uuid = "gpu-0", .pipe = "pair"}, true},
       {"a:gpu-0-share-0", {.claim = "other", .uuid = "gpu-0"}, true},  // of an earlier boot
       {"a:gpu-0-share-0", {.claim = "other", .uuid = "gpu-1", .pipe = ""}, true},
@@ -152,7 +158,7 @@ TEST_F(MpsClaimsTest, AShareWaitsForOtherClaimsThatHoldItsGpuWithoutMps) {
   for (int number = 0; const auto& row : rows) {
     Claim claim = Parse(row.wanted);
     claim.uid = "ours";
-    EXPECT_EQ(CheckMpsNeighbors(claim, offered_, {&row.held, 1}).ok(), row.starts)
+    EXPECT_EQ(CheckMpsNeighbors(claim, offered_, {&row.held, 1}, row.exclusive).ok(), row.starts)
         << "row " << number;
     ++number;
   }

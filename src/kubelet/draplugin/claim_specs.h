@@ -54,6 +54,8 @@ class ClaimSpecs {
                                   std::span<const ledger::ClaimedDevice> claimed);
   // The GPUs on which containers are held to the memory of their claims.
   const std::set<std::string>& enforced() const { return claim_limits_.enforced; }
+  // The GPUs on which MPS cannot run beside their time-sliced claims.
+  const std::set<std::string>& exclusive() const { return exclusive_; }
   // Writes the files that are missing or outdated, and removes those of claims that have gone.
   // `names` says which device has a name now. Returns the failures.
   std::vector<Condition> Sync(const dra::DeviceNames& names, Rank rank);
@@ -80,8 +82,8 @@ class ClaimSpecs {
   // Makes the entries from it. All files are then outdated.
   void Use(cdi::Built built);
   std::string WhyNoEntry(const std::string& uuid) const;
-  // Updates mps_gpus_, kept_pipes_ and daemons_. Returns the GPUs whose containers are clients
-  // of MPS.
+  // Updates mps_gpus_, kept_pipes_, daemons_ and exclusive_. Returns the GPUs whose containers
+  // can be clients of MPS.
   std::set<std::string> FollowMps(const resources::Inputs& in,
                                   std::span<const ledger::ClaimedDevice> claimed);
   // `pipe` and `lost_pipe` are as in ledger::ClaimedDevice.
@@ -111,6 +113,7 @@ class ClaimSpecs {
   std::set<std::pair<std::string, std::string>> kept_pipes_;
   // Of the GPUs in mps_gpus_ that have a claimed replica without a pipe.
   std::map<std::string, mps::DaemonReadiness> daemons_;
+  std::set<std::string> exclusive_;  // those of them that allow only one process
   struct Entry {
     std::string name, uuid;
     std::uint64_t share_mib = 0, limit_mib = 0;

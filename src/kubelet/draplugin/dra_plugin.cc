@@ -11,6 +11,7 @@
 #include "dra/claims.h"
 #include "dra/gate_step.h"
 #include "instances/kubelet_roots.h"
+#include "ledger/device_conditions.h"
 
 namespace ndp::draplugin {
 namespace {
@@ -130,9 +131,12 @@ void DraPlugin::Check(const resources::Inputs& in, const cdi::DriverAccess& acce
     ListHolders();
   }
   if (has_claims) {
-    add(dra::FindHeldDevices(in, claimed_, open, shares_));
     std::vector<Condition> without_entry = specs_.Discover(in, access, shares_, claimed_);
-    if (open) add(std::move(without_entry));
+    add(dra::FindHeldDevices(in, claimed_, open, shares_, specs_.exclusive()));
+    if (open) {
+      add(std::move(without_entry));
+      add(ledger::FindMixedSharing(in, claimed_, conditions));
+    }
   }
   rank_ = FindRank();
   add(specs_.Sync(device_names_, rank_));

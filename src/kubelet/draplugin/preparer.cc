@@ -173,7 +173,8 @@ Result<dra::Claim> Preparer::Prepare(Wait& wait, const Node& node, dra::Rivals& 
   if (is_new) {
     NDP_TRY(dra::CheckOneReplica(claim, node.offered));
     NDP_TRY(dra::CheckMps(claim, node.offered, node.conditions));
-    NDP_TRY(dra::CheckMpsNeighbors(claim, node.offered, node.ledger.claims));
+    NDP_TRY(
+        dra::CheckMpsNeighbors(claim, node.offered, node.ledger.claims, deps_.specs.exclusive()));
     const ledger::DraEvictions evictions =
         ledger::FindDraEvictions(node.ledger, node.conditions, deps_.settings, deps_.clock.Wall());
     NDP_TRY(dra::CheckTaints(claim, wait.results, node.ledger, node.conditions, evictions.due));

@@ -1,10 +1,13 @@
 #include "ledger/device_conditions.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <iterator>
 #include <optional>
+#include <ranges>
+#include <set>
 #include <utility>
 
 #include "base/ids.h"
@@ -93,18 +96,25 @@ void CheckUse(const Inputs& in, const resources::Resource& resource,
 // The resource under which a pod holds the device in another way: by another name, as a GPU instead
 // of its MIG devices, as all GPUs instead of one, or the reverse; or with other sharing.
 std::optional<std::string> HeldElsewhere(const Inputs& in, const resources::Resource& resource,
-                                         const resources::Device& device) {
+                                         const resources::Device& device,
+                                         mps::StatusReader& status) {
   const auto includes = [&](std::string_view whole, std::string_view part) {
     if (whole != device.gpu_uuid && !IsAllGpus(whole)) return false;
     const inventory::Gpu* gpu = in.machine->FindUuid(part);
     return gpu != nullptr && (gpu->uuid == whole || IsAllGpus(whole));
   };
+  const auto is_exclusive = [&] {
+    const inventory::Gpu* gpu = in.machine->FindUuid(device.gpu_uuid);
+    const std::string& root = in.settings.plugin.mps_root_ctr_path;
+    return gpu == nullptr ||
+           IsExclusiveWithMps(*gpu, status.ReadinessFor(root, resource.name, *gpu));
+  };
   for (const std::string& name : in.pods.ResourceNames()) {
     for (const auto& [id, pod] : in.pods.Ids(name)) {
       const std::string_view held = StripReplica(id);
       if (held == device.uuid) {
-        if (name != resource.name ||
-            !IsHeldAsAdvertised(KindOfId(id), !in.pods.HasPipe(name, id), device))
+        const bool excludes_mps = device.mps && !in.pods.HasPipe(name, id) && is_exclusive();
+        if (name != resource.name || !IsHeldAsAdvertised(KindOfId(id), excludes_mps, device))
           return name;
       } else if (includes(held, device.uuid) || includes(device.uuid, held)) {
         return name;
@@ -112,6 +122,34 @@ std::optional<std::string> HeldElsewhere(const Inputs& in, const resources::Reso
     }
   }
   return std::nullopt;
+}
+
+// Adds the UIDs of the pods that hold a share of the device with the other kind of sharing.
+void AddOldPods(const Inputs& in, const resources::Resource& resource,
+                const resources::Device& device, std::span<const ClaimedDevice> claims,
+                std::set<std::string>& pods) {
+  const bool has_mps = device.mps.has_value();
+  for (const auto& [id, pod] : in.pods.Ids(resource.name)) {
+    if (StripReplica(id) == device.uuid && in.pods.HasPipe(resource.name, id) != has_mps)
+      pods.insert(pod);
+  }
+  for (const ClaimedDevice& held : claims) {
+    if (held.uuid != device.uuid || !held.pipe) continue;
+    // The containers of a claim that has lost its pipe can have started with either kind.
+    if (!held.lost_pipe && held.lacks_pipe() != has_mps) continue;
+    pods.insert(held.pods.begin(), held.pods.end());
+    if (held.pods.empty()) pods.insert(held.claim);
+  }
+}
+
+std::string DescribeOldPods(const std::set<std::string>& pods, bool has_mps) {
+  constexpr std::size_t kMostPods = 20;
+  return fmt::format(
+      "{} {} from before the change {}: {}{}", pods.size(), pods.size() == 1 ? "pod" : "pods",
+      has_mps ? "to MPS can use GPU memory without its limits"
+              : "to time-slicing can still use MPS",
+      fmt::join(pods | std::views::take(kMostPods), ", "),
+      pods.size() > kMostPods ? fmt::format(" and {} more", pods.size() - kMostPods) : "");
 }
 
 }  // namespace
@@ -132,7 +170,7 @@ std::vector<Condition> FindDeviceConditions(const Inputs& in, mps::StatusReader&
     CheckMps(in, resource, mps_status, conditions);
     for (const resources::Device& device : resource.devices) {
       CheckUse(in, resource, device, conditions);
-      if (const auto holder = HeldElsewhere(in, resource, device)) {
+      if (const auto holder = HeldElsewhere(in, resource, device, mps_status)) {
         conditions.push_back(
             {.target = device.target(resource.name),
              .reason = Reason::kHeldByPod,
@@ -150,8 +188,39 @@ std::vector<Condition> FindDeviceConditions(const Inputs& in, mps::StatusReader&
   return conditions;
 }
 
+std::vector<Condition> FindMixedSharing(const Inputs& in, std::span<const ClaimedDevice> claims,
+                                        std::span<const Condition> of_dra) {
+  std::vector<Condition> conditions;
+  for (const resources::Resource& resource : in.resources.resources) {
+    std::set<std::string> pods;
+    for (const resources::Device& device : resource.devices) {
+      if (!device.shared()) continue;
+      const Target target = device.target(resource.name);
+      const auto waits = [&target](const Condition& each) {
+        return each.blocks && each.cause == Cause::kTransition && each.target.Overlaps(target);
+      };
+      if (std::ranges::none_of(in.conditions.Of(ConditionSource::kDevices), waits) &&
+          std::ranges::none_of(of_dra, waits)) {
+        AddOldPods(in, resource, device, claims, pods);
+      }
+    }
+    if (pods.empty()) continue;
+    // A target with a GPU would send all new pods to the GPUs that have no old ones.
+    conditions.push_back(
+        {.target = {.resource = resource.name},
+         .reason = Reason::kMixedSharing,
+         .message = DescribeOldPods(pods, resource.sharing == config::SharingStrategy::kMps),
+         .cause = Cause::kTransition});
+  }
+  return conditions;
+}
+
 bool IsExclusive(const inventory::Gpu& gpu) {
   return gpu.compute_mode == kExclusiveProcess || gpu.compute_mode == kExclusiveThread;
+}
+
+bool IsExclusiveWithMps(const inventory::Gpu& gpu, mps::DaemonReadiness daemon) {
+  return IsExclusive(gpu) || daemon == mps::DaemonReadiness::kExclusiveMode;
 }
 
 bool IsHeldByMps(const inventory::Gpu& gpu, const std::vector<Condition>& of_devices) {

@@ -3,7 +3,9 @@
 #include <gtest/gtest.h>
 
 #include <memory>
+#include <optional>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "mps/status_files.h"
@@ -97,6 +99,68 @@ TEST_F(DeviceConditionsTest, TheComputeModeMustAllowWhatTheGpuIsOfferedFor) {
     device_.replicas = row.sharing == kNone ? 0 : 2;
     EXPECT_EQ(Found(), row.wanted) << row.mode;
   }
+}
+
+TEST_F(DeviceConditionsTest, MpsJoinsATimeSlicedPodOnlyInTheDefaultComputeMode) {
+  const TempDir dir;
+  settings_.plugin.mps_root_ctr_path = dir.path();
+  sharing_ = config::SharingStrategy::kMps;
+  device_.replicas = 2;
+  device_.mps.emplace();
+  machine_.gpus[0].pci_bus_id = "0000:18:00.0";
+  pods_.Add("nvidia.com/gpu", "GPU-0::1", "old");
+  EXPECT_EQ(Found(), "MpsNotReady");
+  dir.Write("nvidia.com/gpu/.started", "");
+  EXPECT_EQ(Found(), "MpsLimitsUnchecked (warning)HeldByPod") << "NVIDIA's daemon";
+
+  const auto lock = mps::LockRoot(dir.path());
+  ASSERT_TRUE(lock.ok());
+  dir.Write("nvidia.com/gpu/.started", "GPU-0\n");
+  dir.Write(mps::kExclusiveGpus, "0000:2a:00.0\n");
+  EXPECT_EQ(Found(), "");
+  machine_.gpus[0].compute_mode = 3;
+  EXPECT_EQ(Found(), "HeldByPod") << "an administrator has set the mode";
+  machine_.gpus[0].compute_mode = 0;
+  dir.Write(mps::kExclusiveGpus, "0000:18:00.0\n");
+  EXPECT_EQ(Found(), "HeldByPod") << "MPS has set the mode since the last poll";
+}
+
+TEST_F(DeviceConditionsTest, ThePodsWithTheOtherKindOfSharingAreNamed) {
+  const auto claim = [](const char* name, std::optional<std::string> pipe, bool lost = false) {
+    return ClaimedDevice{.claim = "claim",
+                         .uuid = "GPU-0",
+                         .pods = {name},
+                         .kind = ClaimedDevice::Kind::kReplica,
+                         .pipe = std::move(pipe),
+                         .lost_pipe = lost};
+  };
+  const std::vector<ClaimedDevice> claims = {
+      claim("c-sliced", ""), claim("c-mps", "nvidia.com/gpu"), claim("c-lost", "", true),
+      claim("c-rebooted", std::nullopt)};
+  pods_.Add("nvidia.com/gpu", "GPU-0::0", "p-sliced");
+  pods_.Add("nvidia.com/gpu", "GPU-0::1", "p-mps", /*has_pipe=*/true);
+  pods_.Add("nvidia.com/gpu", "GPU-1::0", "p-elsewhere");
+  device_.replicas = 8;
+  const auto named = [&](const std::vector<Condition>& of_dra) -> std::string {
+    const resources::Resources offered{
+        .resources = {{.name = "nvidia.com/gpu", .sharing = sharing_, .devices = {device_}}}};
+    const auto machine = std::make_shared<const inventory::MachineState>(machine_);
+    const std::vector<Condition> found =
+        FindMixedSharing({settings_, machine, pods_, offered, conditions_}, claims, of_dra);
+    return found.empty() ? "" : found.front().message.substr(found.front().message.find(": ") + 2);
+  };
+  EXPECT_EQ(named({}), "c-lost, c-mps, p-mps");
+  device_.mps.emplace();
+  EXPECT_EQ(named({}), "c-lost, c-sliced, p-sliced");
+  const Condition held{.target = {.gpu = "GPU-0"},
+                       .reason = Reason::kHeldByPod,
+                       .blocks = true,
+                       .cause = Cause::kTransition};
+  EXPECT_EQ(named({held}), "") << "a rolling restart would not help";
+  for (int n = 10; n < 30; ++n) {
+    pods_.Add("nvidia.com/gpu", "GPU-0::" + std::to_string(n), "q" + std::to_string(n));
+  }
+  EXPECT_TRUE(named({}).ends_with(", q26 and 3 more")) << named({});
 }
 
 TEST_F(DeviceConditionsTest, TheProblemsOfTheMpsProgramCountOnlyWithAnMpsRoot) {

@@ -172,8 +172,8 @@ std::vector<std::string> PodsAmong(const std::vector<Holder>& holders,
 
 }  // namespace
 
-bool IsHeldAsAdvertised(ClaimedDevice::Kind kind, bool lacks_pipe, const resources::Device& device,
-                        bool by_memory) {
+bool IsHeldAsAdvertised(ClaimedDevice::Kind kind, bool excludes_mps,
+                        const resources::Device& device, bool by_memory) {
   using enum ClaimedDevice::Kind;
   switch (kind) {
     case kWhole:
@@ -181,7 +181,7 @@ bool IsHeldAsAdvertised(ClaimedDevice::Kind kind, bool lacks_pipe, const resourc
     case kMemory:
       return by_memory;
     case kReplica:
-      return device.shared() && !(device.mps && lacks_pipe);
+      return device.shared() && !(device.mps && excludes_mps);
     case kUnknown:
       return !device.shared() && !by_memory;
     case kAdmin:

@@ -53,8 +53,9 @@ struct ClaimedDevice {
 
 // Whether a holder of either API has the device in the way in which it is advertised now. Otherwise
 // no new pod may get the device. `by_memory`: it is advertised in shares of memory.
-bool IsHeldAsAdvertised(ClaimedDevice::Kind kind, bool lacks_pipe, const resources::Device& device,
-                        bool by_memory = false);
+// `excludes_mps`: the holder has no MPS pipe, and the GPU allows only one process.
+bool IsHeldAsAdvertised(ClaimedDevice::Kind kind, bool excludes_mps,
+                        const resources::Device& device, bool by_memory = false);
 // Of an id that a pod has from the device plugin.
 ClaimedDevice::Kind KindOfId(std::string_view id);
 

@@ -41,6 +41,8 @@ struct RootLock {
 // left.
 Result<RootLock> LockRoot(const std::filesystem::path& root);
 bool ProgramRuns(const std::filesystem::path& root);
+// Whether the program has put the GPU in the exclusive compute mode, and has not restored it yet.
+bool WasMadeExclusive(const std::filesystem::path& root, const std::string& pci_bus_id);
 
 Status WriteStatus(const std::filesystem::path& root, const Spec& spec, bool ready, int percent,
                    const std::vector<Condition>& problems);

@@ -34,21 +34,34 @@ constexpr Duration kTurnPoll = 500ms;
 constexpr Duration kHoldersSettle = 50ms;
 constexpr const char* kReady = ".ready";
 
-bool NeedsDriver(const config::Settings& settings, const fs::path& root) {
+// `in_use`: the GPUs of the control daemons that run.
+bool NeedsDriver(const config::Settings& settings, const fs::path& root,
+                 const std::vector<SpecGpu>& in_use) {
   std::error_code ignored;
-  return settings.sharing.strategy == config::SharingStrategy::kMps ||
+  return settings.sharing.strategy == config::SharingStrategy::kMps || !in_use.empty() ||
          fs::exists(root / kExclusiveGpus, ignored);
+}
+
+std::set<std::string> TimeSlicedDevices(const resources::Resources& resources) {
+  std::set<std::string> uuids;
+  for (const resources::Resource& resource : resources.resources) {
+    for (const resources::Device& device : resource.devices) {
+      if (device.shared() && !device.mps) uuids.insert(device.uuid);
+    }
+  }
+  return uuids;
 }
 
 // Which control daemons there should be. Also sets the compute mode of their GPUs and of those
 // `in_use` by control daemons that end later. The resources `without_server` get the default mode,
 // in which a server can start beside a process that bypasses MPS. So does a GPU whose holder has no
-// MPS pipe. Blocks on the driver.
+// MPS pipe, and one that is now time-sliced. Blocks on the driver.
 Result<ScanResult> ScanAndSetModes(const config::Settings& settings, const fs::path& root,
                                    const inventory::MachineState& before,
                                    std::vector<SpecGpu> in_use,
                                    const std::set<std::string>& without_server) {
-  if (!NeedsDriver(settings, root)) return ScanResult{};  // an open driver would block a GPU reset
+  // An open driver would block a GPU reset.
+  if (!NeedsDriver(settings, root, in_use)) return ScanResult{};
   NDP_TRY(driver::OneScan scan, driver::ScanOnce(settings.common));
   // As in the plugin, a missing GPU keeps its index and its place in a resource.
   ScanResult found{.machine = inventory::AsThePluginExpects(settings, before, scan.machine)};
@@ -61,6 +74,8 @@ Result<ScanResult> ScanAndSetModes(const config::Settings& settings, const fs::p
   NDP_TRY(const resources::Resources resources,
           resources::Build(settings, found.machine, {.mps_installed = installed}));
   found.specs = SpecsOf(scan.machine, found.machine.gpus.size(), resources);
+  const std::set<std::string> sliced = TimeSlicedDevices(resources);
+  std::erase_if(in_use, [&sliced](const SpecGpu& gpu) { return sliced.contains(gpu.uuid); });
   for (const Spec& spec : found.specs) {
     if (without_server.contains(spec.resource)) continue;
     std::ranges::copy(spec.gpus, std::back_inserter(in_use));
@@ -75,6 +90,10 @@ Result<ScanResult> ScanAndSetModes(const config::Settings& settings, const fs::p
   // MPS works without it, so this is only a warning.
   if (const Status set = SetExclusive(*scan.driver, root / kExclusiveGpus, exclusive); !set.ok()) {
     found.mode_error = set.error().message();
+  }
+  for (const inventory::Gpu& gpu : found.machine.gpus) {
+    if (sliced.contains(gpu.uuid) && !WasMadeExclusive(root, gpu.pci_bus_id))
+      found.modes.time_sliced.insert(gpu.uuid);
   }
   return found;
 }
@@ -192,9 +211,9 @@ Daemon::Times Supervisor::Times() const {
   return {.check_interval = health.polling.interval, .longest_silence = health.watchdog};
 }
 
-bool Supervisor::TakeTurn(const config::Settings& settings) {
+bool Supervisor::TakeTurn(const config::Settings& settings, const std::vector<SpecGpu>& in_use) {
   Wait wait = Wait::kNone;
-  if (NeedsDriver(settings, root_)) {
+  if (NeedsDriver(settings, root_, in_use)) {
     // A release can last for days, and nobody else would give the compute modes back.
     if (!stopping_ && DriverIsReleased(settings, deps_.clock)) {
       wait = Wait::kForResume;
@@ -233,7 +252,7 @@ void Supervisor::Scan() {
   config::Settings settings = loaded_.settings;
   // Then no GPU keeps the mode, even if the program is killed because a client does not end.
   if (stopping_) settings.sharing = {};
-  if (!TakeTurn(settings)) return;
+  if (!TakeTurn(settings, in_use)) return;
   scanning_ = true;
   worker_.Run(
       "driver",
@@ -341,7 +360,9 @@ std::vector<Condition> Supervisor::NodeProblems() const {
   }
   if (stopping_) return problems;  // the GPUs have the default compute mode again
   for (const auto& [resource, daemon] : daemons_) {
-    std::ranges::move(daemon->held_gpus(), std::back_inserter(problems));
+    for (Condition& held : daemon->held_gpus()) {
+      if (!modes_.time_sliced.contains(held.target.gpu)) problems.push_back(std::move(held));
+    }
   }
   return problems;
 }

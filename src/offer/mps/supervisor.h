@@ -34,6 +34,8 @@ namespace ndp::mps {
 struct ModePlan {
   std::set<std::string> exclusive;  // the GPUs that should have the exclusive compute mode
   std::set<std::string> waiting;    // those of them that keep the default mode for a holder
+  // Time-sliced GPUs in the default mode. New pods can run there beside the last clients of MPS.
+  std::set<std::string> time_sliced;
 };
 
 struct ScanResult {
@@ -66,7 +68,7 @@ class Supervisor {
   void Reload(const std::string& why);
   Daemon::Times Times() const;
   // Whether a scan may begin. If not, Scan is called again later.
-  bool TakeTurn(const config::Settings& settings);
+  bool TakeTurn(const config::Settings& settings, const std::vector<SpecGpu>& in_use);
   void Scan();
   void ScanUnlessStalled();
   // Scans at once if a server has failed to start, or has started after that.

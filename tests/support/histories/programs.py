@@ -62,6 +62,10 @@ class Programs:
         started = [self.service] if self.settings["service"] == "yes" else [pod.plugin for pod in self.pods]
         return next((each for each in reversed(started) if each and each.process.poll() is None), None)
 
+    def mixes_sharing(self) -> bool:
+        """The last release waits for the old pods after a change between time-slicing and MPS."""
+        return "last" not in {*self.releases.values(), *(pod.release for pod in self.pods)}
+
     def install(self) -> None:
         self.start_rollout()
         plugin = self.pods[0].plugin.process
