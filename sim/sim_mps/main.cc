@@ -5,8 +5,9 @@
 //
 // A process becomes a client by connecting to the socket `control` in the pipe directory and
 // sending "client PID". It stays one until it closes the connection. "fault" makes it cause a GPU
-// fault, and "kill" ends its server as a signal would. "client PID UID" names another user than
-// root.
+// fault, "abort" makes its server exit with an error, and "kill" ends its server as a signal would.
+// "client PID UID" names another user than root. After a fault the server is in FAULT until its
+// clients have left, and then ACTIVE again, as NVIDIA's manual describes.
 //
 // The file `.ndp-sim/mps` in the machine's root can have these words:
 //   one-user    the program has no -multiuser-server, as driver 550. A client then waits until
@@ -15,6 +16,7 @@
 //   one-session it turns a front end away while another is connected, as drivers 535 and 550
 //   no-gpu      its servers do not start, as on a machine without a GPU
 //   faulty-gpu  its servers cannot use their second GPU
+//   no-recovery a server in FAULT exits when its clients have left
 //   no-limits   it has no memory limits, as driver 470
 //   no-quit     it accepts `quit` but does not end
 //   broken      it fails at its start
@@ -292,12 +294,11 @@ class Daemon {
     EndServer(0);
   }
 
-  // The control daemon reports status 0 for a server that a signal has ended.
-  void KillServer() {
+  void KillServer(int status) {
     for (const auto& [fd, connection] : connections_) {
       if (!connection.client.empty() && !connection.waits) shutdown(fd, SHUT_RDWR);
     }
-    EndServer(0);
+    EndServer(status);
   }
 
   bool Serves(int user) const { return server_ != 0 && (user == server_user_ || !Has("one-user")); }
@@ -355,7 +356,9 @@ class Daemon {
                                       : "is not ready, push client to pending list"));
         AdmitClients();
       } else if (connection.text == "kill\n") {
-        KillServer();
+        KillServer(0);  // the status that the control daemon reports after a signal
+      } else if (connection.text == "abort\n") {
+        KillServer(1);
       }
       return;
     }
@@ -368,7 +371,10 @@ class Daemon {
     if (fd == session_) session_ = -1;
     close(fd);
     connections_.erase(fd);
-    if (fault_ && Clients().empty()) EndServer(1);
+    if (fault_ && Clients().empty()) {
+      fault_ = false;
+      if (Has("no-recovery")) EndServer(1);
+    }
     AdmitClients();
   }
 

@@ -27,6 +27,7 @@ constexpr Duration kStartPoll = 50ms;
 constexpr Duration kAnswerLimit = 10s;
 constexpr Duration kBusyPoll = 250ms;
 constexpr Duration kSilencePoll = 1s;
+constexpr Duration kFaultPoll = 1s;
 constexpr Duration kFirstDelay = 1s;
 constexpr Duration kLongestDelay = 60s;
 constexpr Duration kStable = 10min;  // so the next delay is short again
@@ -232,6 +233,7 @@ void Daemon::OnLogLine(std::string_view line) {
       if (!shared_memory_->Exists()) shared_memory_.reset();
       start_error_.clear();
       server_killed_ = false;
+      had_fault_ = false;
       deps_.changed();
       return Check();
     case LogEvent::Kind::kServerKilled:  // new clients get a new server, so nothing is withheld
@@ -239,6 +241,7 @@ void Daemon::OnLogLine(std::string_view line) {
       deps_.changed();
       return Check();
     case LogEvent::Kind::kFault:
+      had_fault_ = true;
       return Check();
     case LogEvent::Kind::kServerFailed:
     case LogEvent::Kind::kServerDidNotStart:
@@ -263,8 +266,11 @@ void Daemon::OnServerFailure(const LogEvent& event) {
   }
   if (question_ != nullptr) question_->child->Signal(SIGKILL);  // it may wait for this server
   busy_since_.reset();
+  // One application's crash loop must not withhold the shares of all others for longer and longer.
+  const bool by_client = had_fault_ && event.kind == LogEvent::Kind::kServerFailed;
   // The control daemon tries six servers for one client. That is one failure.
-  const bool new_failure = !std::exchange(failure_counted_, true) && !delayed_;
+  const bool was_counted = std::exchange(failure_counted_, true);
+  const bool new_failure = !was_counted && !delayed_ && !by_client;
   Withhold("an MPS server has failed: " + cause, kServerAdvice, new_failure);
 }
 
@@ -393,6 +399,7 @@ void Daemon::UpdateLimits(const ControlStatus& status) {
 void Daemon::OnStatus(const ControlStatus& status, const std::vector<std::string>& servers) {
   silent_since_.reset();
   answered_ = true;
+  if (status.fault) had_fault_ = true;
   if (std::exchange(locked_out_, false) || !status.busy) busy_since_.reset();
   if (status.busy && !status.fault && !StaysBusy()) return CheckAfter(kBusyPoll);
   UpdateLimits(status);
@@ -419,7 +426,8 @@ void Daemon::OnStatus(const ControlStatus& status, const std::vector<std::string
     if (!std::exchange(ready_, true)) ready_since_ = deps_.clock.Now();
     deps_.changed();
   }
-  CheckAfter(times_.check_interval);
+  // The server becomes ACTIVE again when the affected clients have exited.
+  CheckAfter(status.fault ? std::min(times_.check_interval, kFaultPoll) : times_.check_interval);
 }
 
 void Daemon::OnLostSharedMemory(const std::string& server,

@@ -3,7 +3,7 @@
 //
 // Check() is all that it does: it sets the limits if needed, reads them back, asks for the clients
 // and their state, and so finds out whether the resource is ready. It runs after a start, every
-// `check_interval`, and when the log tells of a new server or a fault.
+// `check_interval`, when the log tells of a new server or a fault, and every second during a fault.
 #pragma once
 
 #include <filesystem>
@@ -65,7 +65,7 @@ class Daemon {
   // The compute limit that it has last reported, or else the one that it was started with.
   int applied_percent() const { return reported_percent_.value_or(spec_.percent); }
   std::vector<Condition> problems() const;
-  // Blocks the GPUs that have left the resource. Nothing else can use them until its server ends.
+  // Blocks the GPUs that have left the resource. Its server keeps them open until it ends.
   std::vector<Condition> held_gpus() const;
 
  private:
@@ -130,6 +130,7 @@ class Daemon {
   std::optional<MonoTime> busy_since_;
   bool locked_out_ = false;       // by another front end that stays connected
   bool failure_counted_ = false;  // a server has failed since the last client came
+  bool had_fault_ = false;        // the last server, because of a client
   std::string start_error_;       // of the last server, if it did not start
   bool server_killed_ = false;    // the last one, after it was ready
 
