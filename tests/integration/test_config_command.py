@@ -56,7 +56,8 @@ def test_a_plugin_compares_the_file_with_its_gpus(node):
     assert config(node, "diff", new).stdout == "nothing would change\n"
     done = config(node, "diff", share(4) | new)
     assert done.stdout.startswith(
-        "nvidia.com/gpu: 8 devices → 32 (4 replicas each); 1 pod holds removed devices\nsharing: "), done
+        "nvidia.com/gpu: 8 devices → 32 (4 replicas each); 1 pod holds devices whose kind of sharing changes\n"
+        "  next: drain the node first"), done
     done = config(node, "diff", new | {"flags": {"migStrategy": "mixed"}, "devices": {"exclude": ["*T4*"]}})
     lines = done.stdout.splitlines()
     assert "nvidia.com/mig-1g.10gb: new, 7 devices" in lines and "mig-strategy: none → mixed" in lines

@@ -1,4 +1,4 @@
-"""MPS is enabled under running pods. Some tests need NDP_LAST_RELEASE, a checkout in which `make build` has run."""
+"""MPS is enabled and disabled under running pods. Some tests need NDP_LAST_RELEASE, a checkout with its build."""
 
 import contextlib
 import json
@@ -21,6 +21,11 @@ each_api = pytest.mark.parametrize("api", APIS)
 
 def shared(how="mps", replicas=2, **more):
     return WHOLE | {"sharing": {how: {"resources": [{"name": GPU, "replicas": replicas, **more}]}}}
+
+
+def write(node, config):
+    (node.dir / "next.yaml").write_text(json.dumps({"version": "v1"} | config))
+    return node.dir / "next.yaml"
 
 
 class Scene:
@@ -73,6 +78,21 @@ class Scene:
         eventually(lambda: wanted == sorted((each["reason"], each.get("resource", ""), each.get("gpu", ""))
                                             for each in self.plugin.conditions(blocks=True)), f"only {gpus} are held")
 
+    def until_old(self, *pods):
+        """All shares are allocatable, and the condition names exactly these pods."""
+
+        def named():
+            found = self.plugin.conditions(reason="MixedSharing", blocks=False, resource=GPU)
+            return [pod for each in found for pod in each["message"].partition(": ")[2].split(", ")]
+
+        self.until_held()
+        eventually(lambda: named() == [self.uid(pod) for pod in pods], f"only {pods} are named")
+        eventually(lambda: not self.dra.taints() if self.dra else self.node.resources()[GPU]["allocatable"] == 4,
+                   "all shares are allocatable")
+
+    def uid(self, pod):
+        return f"uid-{pod}" if self.dra else pod
+
     def until_published(self, *pipes):
         eventually(lambda: sorted(each["pipe"] for each in json.loads(self.file.read_text())["holders"]) == list(pipes),
                    f"the holders have the pipes {pipes}")
@@ -86,13 +106,11 @@ def scene(node):
 
 
 @each_api
-@pytest.mark.parametrize(("before", "suffix"), [(WHOLE, ""), (shared("timeSlicing"), "-share-0")],
-                         ids=["whole", "time-sliced"])
-def test_each_gpu_waits_for_its_own_pod(scene, api, before, suffix):
-    scene.serve(api, before)
+def test_each_whole_gpu_waits_for_its_own_pod(scene, api):
+    scene.serve(api, WHOLE)
     scene.mps.start()
-    scene.admit("a", f"gpu-0{suffix}")
-    second = scene.admit("b", f"gpu-1{suffix}")
+    scene.admit("a", "gpu-0")
+    second = scene.admit("b", "gpu-1")
     scene.enable_mps()
     assert scene.waiting() == {0, 1}
     scene.until_held(0, 1)
@@ -113,6 +131,75 @@ def test_each_gpu_waits_for_its_own_pod(scene, api, before, suffix):
         scene.until_waiting()
         scene.until_held()
     assert scene.mps.control() == control
+
+
+@each_api
+def test_new_pods_join_old_ones_through_a_switch_to_mps_and_back(scene, node, api):
+    scene.serve(api, shared("timeSlicing"))
+    scene.mps.start()
+    scene.admit("a", "gpu-0-share-0")
+    second = scene.admit("b", "gpu-1-share-0")
+    scene.until_old()
+    preview = node.ndp("config", "diff", str(write(node, shared())))
+    assert "2 pods hold devices whose kind of sharing changes" in preview and "rolling restart" in preview
+    preview = node.ndp("config", "diff", str(write(node, WHOLE)))
+    assert "2 pods hold devices whose kind of sharing changes" in preview and "drain the node first" in preview
+
+    scene.enable_mps()
+    scene.until_old("a", "b")
+    assert "rollout restart" in scene.plugin.conditions(reason="MixedSharing")[0]["nextStep"]
+    scene.admit("c", "gpu-0-share-1")
+    scene.admit("d", "gpu-1-share-1")
+    scene.until_published("", "", GPU, GPU)
+    assert scene.waiting() == {0, 1}
+    scene.delete("a")
+    scene.until_waiting(second)
+    scene.until_old("b")
+    scene.delete("b")
+    scene.until_waiting()
+    scene.until_old()
+
+    with scene.mps.client():
+        control = scene.mps.control()
+        sliced = shared("timeSlicing") | {"rescanInterval": "100ms"}  # later scans must come to the same result
+        node.write_config(sliced)
+        scene.until_waiting(0, 1)
+        scene.until_old("c", "d")
+        scene.admit("e", "gpu-0-share-0")
+        scene.until_published("", GPU, GPU)
+        scene.plugin.stop()
+        scene.serve(api, sliced)
+        scene.until_old("c", "d")
+        assert scene.mps.control() == control
+    scene.delete("c")
+    scene.delete("d")
+    scene.until_old()
+
+
+@each_api
+def test_a_switch_can_be_undone_halfway(scene, node, api):
+    scene.serve(api, shared())
+    scene.enable_mps()
+    scene.admit("a", "gpu-0-share-0")
+    with scene.mps.client():
+        node.write_config(shared("timeSlicing"))
+        scene.until_old("a")
+        gpu = scene.admit("b", "gpu-1-share-0")
+        scene.enable_mps()
+        scene.until_old("b")
+        scene.until_waiting(gpu)
+
+
+def test_a_gpu_that_keeps_the_exclusive_mode_waits_for_the_clients_of_mps(scene, node):
+    scene.serve("device-plugin", shared())
+    scene.enable_mps()
+    scene.until_waiting()
+    with scene.mps.client():
+        node.sim("function --function nvmlDeviceSetComputeMode --gpu 1 --error unknown")
+        node.write_config(shared("timeSlicing"))
+        eventually(lambda: scene.plugin.conditions("MPS still uses it", gpu=node.uuid(1)), "GPU 1 waits")
+        node.wait_for(allocatable=2)
+        assert scene.waiting() == {0}
 
 
 @pytest.mark.parametrize(("before", "device", "refusal"), [
@@ -193,7 +280,7 @@ def test_only_a_change_of_the_waiting_gpus_causes_a_scan_and_sigterm_ignores_hol
     scene.admit("a", "gpu-0-share-0")
     scene.admit("b", "gpu-0-share-1")
     scene.enable_mps()
-    scene.until_held(0)
+    scene.until_old("a", "b")
     before = modes_set()
     scene.admit("client", "gpu-1-share-0")
     scene.delete("a")
@@ -244,6 +331,43 @@ def test_neither_program_waits_for_one_of_the_last_release(scene, api, older):
     scene.delete("client")
     scene.node.write_config(WHOLE)
     scene.until_waiting(0, 1)
+
+
+@with_last_release
+@each_api
+def test_beside_mps_of_the_last_release_only_the_way_back_waits(scene, node, api):
+    scene.serve(api, shared("timeSlicing"))
+    with last_release():
+        scene.mps.start()
+    scene.admit("a", "gpu-0-share-0")
+    scene.enable_mps()
+    scene.until_old("a")
+    scene.admit("b", "gpu-1-share-0")
+    scene.delete("a")
+    scene.until_waiting()
+    with scene.mps.client():
+        node.write_config(shared("timeSlicing"))
+        eventually(lambda: len(scene.plugin.conditions("MPS still uses it", blocks=True)) == 2, "both GPUs wait")
+        assert not scene.plugin.conditions(reason="MixedSharing") and not scene.waiting()
+    scene.until_old("b")
+
+
+@with_last_release
+@each_api
+def test_after_a_rollback_only_the_gpu_with_both_kinds_waits(scene, api):
+    scene.serve(api, shared("timeSlicing"))
+    gpu = scene.admit("a", "gpu-0-share-0")
+    scene.enable_mps()
+    scene.until_old("a")
+    scene.admit("b", "gpu-0-share-1")
+    scene.plugin.stop()
+    with last_release():
+        scene.serve(api, shared())
+    scene.until_held(gpu)
+    assert scene.waiting() == {gpu}
+    scene.delete("a")
+    scene.until_held()
+    scene.until_waiting()
 
 
 @with_last_release

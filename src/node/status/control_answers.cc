@@ -57,12 +57,21 @@ struct AnswerFormat {
     io("plan", change.plan);
     io("waitsFor", change.waits_for);
   }
+  static void Fields(auto& io, doc::Is<ConfigDiff::Share> auto& share) {
+    io("strategy", share.strategy);
+    io("memoryMiB", share.memory_mib, share.memory_mib != 0);
+    io("computePercent", share.compute_percent, share.compute_percent != 0);
+  }
   static void Fields(auto& io, doc::Is<ConfigDiff::ResourceChange> auto& change) {
     io("name", change.name);
     io("was", change.was);
     io("devices", change.devices);
     io("replicas", change.replicas, change.replicas != 0);
     io("pods", change.pods);
+    io("podsOfOtherSharing", change.pods_of_other_sharing, change.pods_of_other_sharing != 0);
+    io("wasShare", change.was_share, !change.was_share.strategy.empty());
+    io("share", change.share, !change.share.strategy.empty());
+    io("nextStep", change.next_step, !change.next_step.empty());
   }
   static void Fields(auto& io, doc::Is<ConfigDiff> auto& diff) {
     io("settingsFromPod", diff.settings_from_pod, diff.settings_from_pod);

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstddef>
+#include <cstdint>
 #include <optional>
 #include <string>
 #include <variant>
@@ -69,11 +70,20 @@ struct ConfigDiff {
     std::string plan, waits_for;  // for people
     bool operator==(const MigChange&) const = default;
   };
+  struct Share {
+    std::string strategy;          // "time-slicing" or "mps"; empty if the device is not shared
+    std::uint64_t memory_mib = 0;  // 0: not limited
+    int compute_percent = 0;       // 0: not limited
+    bool operator==(const Share&) const = default;
+  };
   struct ResourceChange {
     std::string name;
     std::size_t was = 0, devices = 0;
-    int replicas = 0;      // of each device; 0 if they differ or are not shared
-    std::size_t pods = 0;  // that hold devices which would be removed
+    int replicas = 0;                       // of each device; 0 if they differ or are not shared
+    std::size_t pods = 0;                   // that hold devices which would be removed
+    std::size_t pods_of_other_sharing = 0;  // that hold devices whose kind of sharing changes
+    Share was_share, share;  // of the first device whose shares change, if there is one
+    std::string next_step;   // for people; empty if the change needs nothing of its pods
     bool operator==(const ResourceChange&) const = default;
   };
   bool settings_from_pod = false;
