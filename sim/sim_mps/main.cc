@@ -358,6 +358,7 @@ class Daemon {
       } else if (connection.text == "kill\n") {
         KillServer(0);  // the status that the control daemon reports after a signal
       } else if (connection.text == "abort\n") {
+        Log("Server encountered a fatal exception. Shutting down");
         KillServer(1);
       }
       return;

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from support.sim.node import GPU, LASTING, eventually
+from support.sim.node import GPU, LASTING, eventually, quick
 from support.sim.node_kinds import KINDS
 from support.sim.pods import Instance
 from support.sim.record import record, replay, unanswered
@@ -158,13 +158,20 @@ def test_while_one_gpu_hangs_in_gpm_the_others_are_polled_without_it(node):
         until_use(plugin, gpu, smActivityPercent=60)
 
 
-def test_a_timeout_of_gpm_counts_as_any_other(node):
-    plugin = serve(node, 2)
+def test_a_timeout_of_gpm_counts_as_any_other_and_is_not_repeated(node):
+    def withheld():
+        return {device["id"] for each in node.lists() for device in each["devices"] if device["health"] != "Healthy"}
+
+    plugin = serve(node, 2, config=quick())
     until_use(plugin, smActivityPercent=0)
     node.sim(f"function --gpu 0 --function {SAMPLE} --latency 3s")
     node.sim(f"function --gpu 0 --function {SAMPLE} --error unknown")
     eventually(lambda: re.search(rf"a driver call has timed out.*{SAMPLE}", plugin.log()), "the gate closes")
-    eventually(lambda: node.unhealthy() == {node.uuid(0)}, "only that GPU is withheld", pause=0.1)
+    eventually(lambda: withheld() and "smActivityPercent" not in use(plugin) and not node.unhealthy(),
+               "the GPU was withheld, and works without GPM", pause=0.1)
+    samples = node.calls()[SAMPLE]
+    eventually(lambda: node.calls()[SAMPLE] >= samples + 4, "the other GPU is still sampled")
+    assert plugin.log().count("a driver call has timed out") == 1 and withheld() == {node.uuid(0)}
 
 
 def test_samples_are_a_second_apart_and_end_with_the_session(node):

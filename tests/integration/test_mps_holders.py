@@ -4,6 +4,7 @@ import contextlib
 import json
 import pathlib
 import shutil
+import signal
 import subprocess
 
 import pytest
@@ -239,6 +240,40 @@ def test_admin_access_and_claims_of_an_earlier_boot_do_not_count(scene, node):
     scene.until_held()
     scene.admit("a", "gpu-0-share-0")
     scene.until_published(GPU)
+
+
+@each_api
+def test_shares_wait_until_mps_has_restored_the_compute_mode(scene, node, api):
+    def rarely_polled(how):
+        return shared(how) | {"health": WHOLE["health"] | {"polling": {"interval": "1h"}}}
+
+    scene.serve(api, rarely_polled("mps"))
+    scene.mps.start()
+    scene.until_waiting()
+    scene.admit("a", "gpu-0-share-0")
+    with scene.mps.client():
+        scene.mps.process.send_signal(signal.SIGSTOP)
+        try:
+            node.write_config(rarely_polled("timeSlicing"))
+            eventually(lambda: len(scene.plugin.conditions(reason="ComputeExclusive", blocks=True)) == 2, "both wait")
+            assert not scene.plugin.conditions(reason="MixedSharing")
+        finally:
+            scene.mps.process.send_signal(signal.SIGCONT)
+        scene.until_old("a")
+
+
+@each_api
+def test_a_restart_is_advised_only_when_mps_is_ready_and_only_for_old_pods(scene, node, api):
+    scene.serve(api, shared("timeSlicing"))
+    scene.admit("a", "gpu-0-share-0")
+    node.write_config(shared())
+    eventually(lambda: scene.plugin.conditions(reason="MpsNotReady", blocks=True), "MPS is configured")
+    assert not scene.plugin.conditions(reason="MixedSharing")
+    scene.mps.start()
+    scene.until_old("a")
+    scene.admit("b", "gpu-1-share-0")
+    scene.until_published("", GPU)
+    assert "; 1 pod holds devices whose" in node.ndp("config", "diff", str(write(node, shared("timeSlicing"))))
 
 
 @each_api

@@ -193,7 +193,7 @@ Result<status::ConfigDiff> Commands::DiffConfig(const Request& file) const {
   if (offered) {
     diff.resources = status::ResourceChanges(
         deps_.config.resources(), *offered, deps_.apis.holders().devices, deps_.ledger.holders,
-        settings().dra.memory_shares && !next.settings.dra.memory_shares);
+        settings().dra.memory_shares && !next.settings.dra.memory_shares, deps_.ledger.claims);
     const std::vector<Condition>& known = deps_.config.resources().conditions;
     for (const Condition& condition : offered->conditions) {
       if (std::ranges::count(known, condition) == 0) diff.warnings.push_back(condition.message);

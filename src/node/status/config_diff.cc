@@ -15,8 +15,8 @@ namespace ndp::status {
 namespace {
 
 constexpr std::string_view kRestartStep =
-    "after the change, replace these pods with a rolling restart. If the status shows HeldByPod, "
-    "drain the node instead";
+    "after the change, replace these pods with a rolling restart, which needs a free share. If "
+    "HeldByPod or MpsNotReady persists, drain the node instead";
 constexpr std::string_view kDrainStep =
     "drain the node first, because the change waits for running pods, and a rolling restart is not "
     "enough";
@@ -86,10 +86,30 @@ bool Waits(const ledger::Holder& holder, const Offer& next, bool ends_memory_sha
   return !ledger::IsHeldAsAdvertised(holder.kind, /*excludes_mps=*/false, *next.device, by_memory);
 }
 
+// The strategy with which each holder of a share has got it, by the UID of its claim or else of
+// its pod. After an earlier change, that is not the present one.
+using HeldStrategies = std::map<std::string, std::string>;
+
+HeldStrategies StrategiesOf(const resources::PodDevices& held,
+                            std::span<const ledger::ClaimedDevice> claims) {
+  HeldStrategies strategies;
+  for (const std::string& resource : held.ResourceNames()) {
+    for (const auto& [id, pod] : held.Ids(resource)) {
+      if (ledger::KindOfId(id) == ledger::ClaimedDevice::Kind::kReplica)
+        strategies[pod] = held.HasPipe(resource, id) ? "mps" : "time-slicing";
+    }
+  }
+  for (const ledger::ClaimedDevice& each : claims) {
+    if (each.kind == ledger::ClaimedDevice::Kind::kReplica && each.pipe && !each.lost_pipe)
+      strategies[each.claim] = each.lacks_pipe() ? "time-slicing" : "mps";
+  }
+  return strategies;
+}
+
 // Sets the fields about sharing.
 void CompareSharing(const resources::Resource& resource, const Offers& next,
-                    std::span<const ledger::Holder> holders, bool ends_memory_shares,
-                    ConfigDiff::ResourceChange& change) {
+                    std::span<const ledger::Holder> holders, const HeldStrategies& strategies,
+                    bool ends_memory_shares, ConfigDiff::ResourceChange& change) {
   std::set<std::string> pods;
   bool waits = false, has_mps_pods = false, has_old_shares = false;
   for (const resources::Device& device : resource.devices) {
@@ -110,8 +130,11 @@ void CompareSharing(const resources::Resource& resource, const Offers& next,
       const bool loses_memory_share =
           ends_memory_shares && holder.kind == ledger::ClaimedDevice::Kind::kMemory;
       if (was.strategy == share.strategy && !loses_memory_share) continue;
+      const auto known = strategies.find(holder.claim.empty() ? holder.pod : holder.claim);
+      const std::string& own = known == strategies.end() ? was.strategy : known->second;
+      if (own == share.strategy && !loses_memory_share) continue;
       pods.insert(holder.pod);
-      if (stays_shared) has_old_shares = true;
+      if (!own.empty() && !share.strategy.empty()) has_old_shares = true;
     }
   }
   change.pods_of_other_sharing = pods.size();
@@ -166,16 +189,16 @@ std::string DescribeChange(const ConfigDiff::ResourceChange& change) {
 
 }  // namespace
 
-std::vector<ConfigDiff::ResourceChange> ResourceChanges(const resources::Resources& now,
-                                                        const resources::Resources& next,
-                                                        const resources::PodDevices& held,
-                                                        std::span<const ledger::Holder> holders,
-                                                        bool ends_memory_shares) {
+std::vector<ConfigDiff::ResourceChange> ResourceChanges(
+    const resources::Resources& now, const resources::Resources& next,
+    const resources::PodDevices& held, std::span<const ledger::Holder> holders,
+    bool ends_memory_shares, std::span<const ledger::ClaimedDevice> claims) {
   std::set<std::string> names;
   for (const auto* each : {&now, &next}) {
     for (const resources::Resource& resource : each->resources) names.insert(resource.name);
   }
   const Offers offers = OffersOf(next);
+  const HeldStrategies strategies = StrategiesOf(held, claims);
   std::vector<ConfigDiff::ResourceChange> changes;
   for (const std::string& name : names) {
     const std::set<std::string> before = IdsOf(now.Find(name));
@@ -190,7 +213,7 @@ std::vector<ConfigDiff::ResourceChange> ResourceChanges(const resources::Resourc
                                       .replicas = ReplicasOf(next.Find(name)),
                                       .pods = pods.size()};
     if (const resources::Resource* resource = now.Find(name)) {
-      CompareSharing(*resource, offers, holders, ends_memory_shares, change);
+      CompareSharing(*resource, offers, holders, strategies, ends_memory_shares, change);
     }
     if (before != after || change.was_share != change.share || change.pods_of_other_sharing != 0) {
       changes.push_back(std::move(change));

@@ -15,11 +15,10 @@ namespace ndp::status {
 
 // The resources that would have other devices or other shares. `holders` are those of both APIs.
 // `ends_memory_shares`: the next configuration turns dra.memoryShares off.
-std::vector<ConfigDiff::ResourceChange> ResourceChanges(const resources::Resources& now,
-                                                        const resources::Resources& next,
-                                                        const resources::PodDevices& held,
-                                                        std::span<const ledger::Holder> holders,
-                                                        bool ends_memory_shares);
+std::vector<ConfigDiff::ResourceChange> ResourceChanges(
+    const resources::Resources& now, const resources::Resources& next,
+    const resources::PodDevices& held, std::span<const ledger::Holder> holders,
+    bool ends_memory_shares, std::span<const ledger::ClaimedDevice> claims = {});
 
 // One line for each change; a setting with long values gets more.
 // `where` ends the sentence "nothing would change".

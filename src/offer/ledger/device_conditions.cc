@@ -61,6 +61,17 @@ void CheckMps(const Inputs& in, const resources::Resource& resource, mps::Status
                     std::back_inserter(conditions));
 }
 
+// Polls need a minute to see that MPS has not restored the mode. If its program has been killed,
+// its record counts only until then, because the administrator may restore the mode by hand.
+bool IsLeftExclusiveByMps(const Inputs& in, const inventory::Gpu& gpu) {
+  const config::Plugin& plugin = in.settings.plugin;
+  if (plugin.mps_root.empty() || !mps::WasMadeExclusive(plugin.mps_root_ctr_path, gpu.pci_bus_id))
+    return false;
+  const auto& polling = in.settings.health.polling;
+  const bool awaits_poll = !gpu.compute_mode && polling.enabled && polling.checks.compute_mode;
+  return awaits_poll || mps::ProgramRuns(plugin.mps_root_ctr_path);
+}
+
 // Whether the state of the GPU allows what the device is offered for.
 void CheckUse(const Inputs& in, const resources::Resource& resource,
               const resources::Device& device, std::vector<Condition>& conditions) {
@@ -69,20 +80,30 @@ void CheckUse(const Inputs& in, const resources::Resource& resource,
   constexpr const char* kSetDefault = "nvidia-smi --compute-mode=0";
   constexpr const char* kAwaitMps = "none: MPS restores the mode when its pods have terminated";
   const Target target = device.target(resource.name);
+  const bool is_sliced = device.shared() && resource.sharing != config::SharingStrategy::kMps;
   if (gpu->compute_mode == kProhibited) {
     conditions.push_back({.target = target,
                           .reason = Reason::kComputeProhibited,
                           .message = "the compute mode is prohibited",
                           .next_step = kSetDefault,
                           .blocks = true});
-  } else if (IsExclusive(*gpu) && device.shared() &&
-             resource.sharing != config::SharingStrategy::kMps) {
+  } else if (is_sliced && IsExclusive(*gpu)) {
     conditions.push_back({.target = target,
                           .reason = Reason::kComputeExclusive,
                           .message = "the compute mode allows only one process, but the GPU is "
                                      "shared without MPS",
                           .next_step = IsHeldByMps(*gpu, conditions) ? kAwaitMps : kSetDefault,
                           .blocks = true});
+  } else if (is_sliced && IsLeftExclusiveByMps(in, *gpu)) {
+    conditions.push_back({.target = target,
+                          .reason = Reason::kComputeExclusive,
+                          .message = "MPS has not restored the default compute mode yet",
+                          .next_step = IsHeldByMps(*gpu, conditions)
+                                           ? kAwaitMps
+                                           : "if this continues, read the log of the MPS pod",
+                          .blocks = true,
+                          .cause = Cause::kTransition,
+                          .remedy = Remedy::kWait});
   }
   if (gpu->needs_imex_recovery) {
     conditions.push_back({.target = target,
@@ -146,8 +167,7 @@ std::string DescribeOldPods(const std::set<std::string>& pods, bool has_mps) {
   constexpr std::size_t kMostPods = 20;
   return fmt::format(
       "{} {} from before the change {}: {}{}", pods.size(), pods.size() == 1 ? "pod" : "pods",
-      has_mps ? "to MPS can use GPU memory without its limits"
-              : "to time-slicing can still use MPS",
+      has_mps ? "to MPS can still use the GPU without MPS" : "to time-slicing can still use MPS",
       fmt::join(pods | std::views::take(kMostPods), ", "),
       pods.size() > kMostPods ? fmt::format(" and {} more", pods.size() - kMostPods) : "");
 }
@@ -197,7 +217,10 @@ std::vector<Condition> FindMixedSharing(const Inputs& in, std::span<const Claime
       if (!device.shared()) continue;
       const Target target = device.target(resource.name);
       const auto waits = [&target](const Condition& each) {
-        return each.blocks && each.cause == Cause::kTransition && each.target.Overlaps(target);
+        const bool is_of_change = each.cause == Cause::kTransition ||
+                                  each.reason == Reason::kMpsNotReady ||
+                                  each.reason == Reason::kComputeExclusive;
+        return each.blocks && is_of_change && each.target.Overlaps(target);
       };
       if (std::ranges::none_of(in.conditions.Of(ConditionSource::kDevices), waits) &&
           std::ranges::none_of(of_dra, waits)) {

@@ -18,8 +18,8 @@ std::vector<Condition> FindDeviceConditions(const resources::Inputs& in,
                                             mps::StatusReader& mps_status);
 
 // One condition for each resource that has changed between time-slicing and MPS, which names the
-// holders from before the change. It does not block. Omits the devices that wait for their pods, by
-// the source "devices" or by `of_dra`, because a rolling restart does not help there.
+// holders from before the change. It does not block. Omits the devices that wait for their pods or
+// for MPS, by the source "devices" or by `of_dra`, because a rolling restart does not help there.
 std::vector<Condition> FindMixedSharing(const resources::Inputs& in,
                                         std::span<const ClaimedDevice> claims,
                                         std::span<const Condition> of_dra);

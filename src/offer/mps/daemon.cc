@@ -241,7 +241,8 @@ void Daemon::OnLogLine(std::string_view line) {
       deps_.changed();
       return Check();
     case LogEvent::Kind::kFault:
-      had_fault_ = true;
+      // The control daemon also calls the server's own end a fatal exception.
+      if (!event->text.contains("Shutting down")) had_fault_ = true;
       return Check();
     case LogEvent::Kind::kServerFailed:
     case LogEvent::Kind::kServerDidNotStart:
@@ -399,7 +400,7 @@ void Daemon::UpdateLimits(const ControlStatus& status) {
 void Daemon::OnStatus(const ControlStatus& status, const std::vector<std::string>& servers) {
   silent_since_.reset();
   answered_ = true;
-  if (status.fault) had_fault_ = true;
+  if (status.fault || (!servers.empty() && !status.busy)) had_fault_ = status.fault;
   if (std::exchange(locked_out_, false) || !status.busy) busy_since_.reset();
   if (status.busy && !status.fault && !StaysBusy()) return CheckAfter(kBusyPoll);
   UpdateLimits(status);

@@ -25,8 +25,6 @@ bool IsNewer(const std::filesystem::path& socket, std::string_view other_name) {
 
 }  // namespace
 
-// NVIDIA's plugin after 0.20.2 names its sockets as we do. Ours have the mode 0600 before they get
-// their name, in every release. Others keep the mode from bind(), with which the owner may execute.
 std::filesystem::path ServiceLock(const std::filesystem::path& plugins) {
   return plugins / kServiceDirectory / "lock";
 }
@@ -35,6 +33,8 @@ bool ServiceRuns(const std::filesystem::path& plugins) {
   return os::IsLocked(ServiceLock(plugins));
 }
 
+// NVIDIA's plugin after 0.20.2 names its sockets as we do. Ours have the mode 0600 before they get
+// their name, in every release. Others keep the mode from bind(), with which the owner may execute.
 bool IsOfAnotherGpuPlugin(const std::filesystem::path& socket) {
   const std::string name = socket.filename();
   if (!IsRegistrationSocket(name)) return IsGpuPluginSocket(name);
