@@ -42,9 +42,10 @@ resources::Resources Shared(bool by_mps, int replicas = 4, const char* name = "g
   resources::Resource resource = Offered(name, 2 - first, replicas, first);
   for (resources::Device& device : resource.devices) {
     device.gpu_uuid = device.uuid;
-    if (by_mps)
+    if (by_mps) {
       device.mps = {.memory_mib = 2400U / static_cast<unsigned>(replicas),
                     .percent = 100 / replicas};
+    }
   }
   return {.resources = {resource}};
 }
