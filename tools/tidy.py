@@ -6,7 +6,7 @@ Usage: tools/tidy.py [--alone | --includes] [--new | PATH...]
 It checks the sources in the unity batches of the build, so that shared headers are read once for each batch.
 A PATH is a source or a directory, and chooses the batches with those sources. With --alone, each source is
 checked by itself, which takes five times as long and shows every include that it lacks.
---new chooses the batches with code that has changed since the last release.
+--new checks only the sources that have changed since the last release.
 --includes only compiles each source by itself. That is quick, but misses the precompiled standard headers.
 """
 
@@ -137,7 +137,8 @@ def main() -> int:
 
     chosen = batches()
     if options.new:
-        options.paths = new_sources([source for batch in chosen for source in batch.sources])
+        new = new_sources([source for batch in chosen for source in batch.sources])
+        chosen = [Batch([source for source in batch.sources if source in new], batch.flags) for batch in chosen]
     if options.alone or options.includes:
         chosen = [Batch([source], batch.flags) for batch in chosen for source in batch.sources]
     chosen = [batch for batch in chosen
