@@ -272,12 +272,12 @@ def test_shares_keep_their_load_if_the_samples_of_processes_miss_short_bursts(no
         gpu = plugin.status()["gpus"][0]
         return gpu["use"]["loadPercent"], [each.get("loadPercent") for each in gpu["podUse"]]
 
-    plugin = serve(node, 1, "set --load 100 --burst-ms 20 --burst-period-ms 1000", args=["--pod-metrics"],
-                   config=LASTING | time_sliced(4))
+    plugin = serve(node, 1, args=["--pod-metrics"], config=LASTING | time_sliced(4))
     node.wait_for(allocatable=4)
     node.allocate(1, pod="rare")
     run_process(node, 101, "rare", 0, 4000, 0)
-    eventually(lambda: (now := loads())[0] > 0 and now[1] == [0], "the GPU has worked, and the pod has a load")
+    node.sim("set --load 100 --burst-ms 20 --burst-period-ms 1000")
+    eventually(lambda: 0 < (now := loads())[0] < 10 and now[1] == [0], "the GPU has worked, and the pod has a load")
     node.sim("set --burst-period-ms 0 --load 50")
     eventually(lambda: loads() == (50, [None]), "a load that no process explains is unknown for the pod")
 
