@@ -181,31 +181,44 @@ def test_subcharts_with_aliases_and_globals(tmp_path):
     assert release.daemonsets["r-t4"]["selector"]["matchLabels"]["app.kubernetes.io/name"] == "t4"
 
 
-@pytest.mark.parametrize(("given", "used"), [("nvcr.io/nvidia/k8s-device-plugin", "localhost/ndp"), ("a/ndp", "a/ndp")])
-def test_nvidias_image_is_replaced(given, used):
-    release = Release({"image": {"repository": given, "tag": "v0.17.1"}})
-    image = f"{used}:{yaml.safe_load((CHART / 'Chart.yaml').read_text())['appVersion']}"
-    assert release.pod()["containers"][0]["image"] == image and image in release.warnings
+VERSION = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
+DIGEST = f"sha256:{'a' * 64}"
+LIKE_NVIDIAS = ["v0.12.3-rc.1", "v0.13.0", "v0.14.5-ubuntu20.04", "v0.99.0", f"v0.17.1@{DIGEST}"]
 
 
-@pytest.mark.parametrize(("tag", "kept"), [
-    ("v{version}", True), ("v0.12.3-rc.1", True), (f"v0.11.0@sha256:{'a' * 64}", True),
-    ("v0.13.0", True), ("v0.12.3-ubi8", False), ("v0.14.5-ubuntu20.04", False), ("v0.15.1-ubi8", False),
-    ("v0.16.0", False),
-    (f"v0.20.0@sha256:{'a' * 64}", False)])
-def test_only_nvidias_tags_are_replaced(tag, kept):
-    version = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
-    tag = tag.format(version=version)
-    release = Release({"image": {"repository": "registry.example/ndp", "tag": tag}})
-    assert release.pod()["containers"][0]["image"] == f"registry.example/ndp:{tag if kept else version}"
-    assert ("image:" not in release.warnings) == kept
+@pytest.mark.parametrize("repository", [None, "nvcr.io/nvidia/k8s-device-plugin"])
+@pytest.mark.parametrize("tag", [*LIKE_NVIDIAS, f"v{VERSION}", "v1.0.0"])
+def test_nvidias_image_or_version_is_replaced(repository, tag):
+    release = Release({"image": {"repository": repository, "tag": tag}})
+    image = f"localhost/ndp:{VERSION}"
+    assert release.pod()["containers"][0]["image"] == image
+    assert f":{tag} names NVIDIA's image or version. The pods use {image} instead" in release.warnings
+
+
+@pytest.mark.parametrize(("repository", "tag"), [
+    *(("registry.example/ndp", each) for each in [*LIKE_NVIDIAS, f"v{VERSION}", f"v{VERSION}@{DIGEST}", "v1.0.0"]),
+    ("registry.example/plugin", "v0.99.0"),
+    *(("localhost/ndp", each) for each in ["0.14.0", f"{VERSION}@{DIGEST}", "v2-test"])])
+def test_the_users_own_tag_stays(repository, tag):
+    release = Release({"image": {"repository": repository, "tag": tag}})
+    assert release.pod()["containers"][0]["image"] == f"{repository}:{tag}"
+    assert ("If the tag is left from NVIDIA's" in release.warnings) == (tag in LIKE_NVIDIAS and "/ndp" in repository)
+
+
+@pytest.mark.parametrize("version", ["0.17.1", "0.21.0", "1.0.0"])
+def test_a_later_published_chart_treats_tags_in_the_same_way(tmp_path, version):
+    chart = shutil.copytree(CHART, tmp_path / "ndp")
+    for name, old, new in [("Chart.yaml", VERSION, version), ("values.yaml", "localhost/", "published.example/"),
+                           ("files/keys.json", "localhost/", "published.example/")]:
+        (chart / name).write_text((chart / name).read_text().replace(old, new))
+    for own, used in ({}, f"published.example/ndp:{version}"), ({"repository": "a/ndp"}, "a/ndp:v0.17.1"):
+        assert Release({"image": {"tag": "v0.17.1"} | own}, chart=chart).pod()["containers"][0]["image"] == used
 
 
 @pytest.mark.parametrize(("name", "tag", "named"), [
     ("ndp", "0.10.0", "0.10.0"), ("ndp", "v0.11.0", "0.11.0"), ("ndp", "0.99.1", "0.99.1"),
     ("ndp", f"0.11.0@sha256:{'a' * 64}", "0.11.0"),
     ("ndp", "", None), ("ndp", "{version}", None), ("ndp", f"v{{version}}@sha256:{'a' * 64}", None),
-    ("ndp", "v0.17.1", None),  # NVIDIA's tag, which the chart replaces
     ("ndp", "1.2.3", None), ("ndp", "2027.01.04", None), ("ndp", "0.11.0-patched", None), ("ndp", "0.1.2.3", None),
     ("ndp", f"sha256:{'0' * 64}", None), ("our-ndp", "0.10.0", None)])
 def test_an_image_of_another_version_is_a_warning(name, tag, named):

@@ -153,20 +153,20 @@ empty map here: Helm merges the user's own with our default.
 
 {{/*
 Many values name NVIDIA's image, or only its version. That image does not have our programs.
-The range of NVIDIA's tags must begin above ndp's own version. Below that, only a suffix such as -ubi8 tells them apart.
+NVIDIA's tags begin with v, and those that ndp puts in the chart's own repository never do. Any other repository is the
+user's, and can have ndp under any tag, so its tag stays.
 */}}
 {{- define "ndp.replaceNvidiaImage" -}}
 {{- $image := .Values.image -}}
 {{- $given := include "ndp.image" . -}}
-{{- if hasPrefix "nvcr.io/nvidia/" $image.repository -}}
-  {{- $_ := set $image "repository" (get .Ndp.keys "image.repository").unset -}}
+{{- $ours := (get .Ndp.keys "image.repository").unset -}}
+{{- if or (hasPrefix "nvcr.io/nvidia/" $image.repository) (and (eq $image.repository $ours) (regexMatch `^v[0-9]+\.[0-9]+\.[0-9]+` $image.tag)) -}}
+  {{- $_ := set $image "repository" $ours -}}
   {{- $_ := set $image "tag" "" -}}
+  {{- include "ndp.warn" (list . (printf "image: %s names NVIDIA's image or version. The pods use %s instead. Set image.repository and image.tag to your copy of ndp." $given (include "ndp.image" .))) -}}
 {{- else if contains "k8s-device-plugin" $image.repository -}}
   {{- include "ndp.warn" (list . (printf "image.repository: %s looks like a copy of NVIDIA's image. The pods start only with ndp's." $image.repository)) -}}
-{{- else if and (eq (base $image.repository) "ndp") (regexMatch `^v0\.((1[6-9]|20)\.|1[2-5]\.[0-5]-ub(i|untu))` $image.tag) -}}
-  {{- $_ := set $image "tag" "" -}}
-{{- end -}}
-{{- if ne $given (include "ndp.image" .) -}}
-  {{- include "ndp.warn" (list . (printf "image: the values name NVIDIA's image or version. The pods use %s instead. Set image.repository and image.tag to your copy of ndp." (include "ndp.image" .))) -}}
+{{- else if and (eq (base $image.repository) "ndp") (hasPrefix "v0." $image.tag) (ne (splitList "@" $image.tag | first) (print "v" .Chart.AppVersion)) -}}
+  {{- include "ndp.warn" (list . (printf "image.tag: looks like a tag of NVIDIA's, but the pods use %s as given. If the tag is left from NVIDIA's values, delete it, or the pods cannot pull their image." $given)) -}}
 {{- end -}}
 {{- end }}
