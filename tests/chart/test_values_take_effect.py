@@ -53,6 +53,7 @@ NEEDS = {
     "gfd.resources": LABELS_ONLY,
     "gfd.securityContext": LABELS_ONLY,
     "gfd.sleepInterval": LABELS_ONLY,
+    "mps.disableMPS": {"mps.enabled": False, "config.name": "sample"},
     "noTimestamp": LABELS_ONLY,
     "sleepInterval": LABELS_ONLY,
 }

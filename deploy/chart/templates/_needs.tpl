@@ -49,6 +49,7 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
 {{- $dev := print ($v.nvidiaDevRoot | default $v.nvidiaDriverRoot | default "/" | clean | trimSuffix "/dev") "/dev" | clean -}}
 {{- $dev_apart := ne $dev (print ($v.nvidiaDriverRoot | default "/") "/dev" | clean) -}}
 {{- $auto := and $plugin (not (or $strategies $own_files $runtime)) -}}
+{{- $mps := and $plugin (not $v.mps.disableMPS) (or $v.mps.enabled $files.mps $own_files) -}}
 {{- range $name, $value := dict
       "labelsOnly" (and $v.gfd.enabled (not $plugin))
       "hasPods" (or $v.gfd.enabled $plugin)
@@ -67,9 +68,9 @@ Works out what the pods need for any of the configurations, and sets in .Ndp:
       "draByDefault" $dra_by_default
       "volumeMounts" (or $unknown (contains "volume-mounts" $strategies))
       "mig" (empty $mig | ternary (or $own_files $files.mig $layouts $dra_by_default) (ne $mig "none"))
-      "mps" (and $plugin (or $v.mps.enabled $files.mps $own_files))
+      "mps" $mps
       "besideOperator" (list $v.nodeSelector $v.mps.nodeSelector $v.affinity | toJson | contains "nvidia.com/gpu.deploy.")
-      "mpsByLabel" (and $plugin $own_files (not $v.mps.enabled)) -}}
+      "mpsByLabel" (and $mps $own_files (not $v.mps.enabled)) -}}
   {{- $_ := set $.Ndp $name $value -}}
 {{- end -}}
 {{- $_ := set .Ndp "hostRoot" (and .Ndp.driverRoot (eq ($v.nvidiaDriverRoot | default "/" | clean) "/")) -}}

@@ -93,6 +93,7 @@
 {{- fail (printf "config.map.%s: %s" $name $config.Error) -}}
 {{- end -}}
 {{- end -}}
+{{- if and $v.devicePlugin.enabled $v.mps.disableMPS }}{{ include "ndp.validateWithoutMps" . }}{{ end -}}
 
 {{- $rolling := $v.updateStrategy.rollingUpdate -}}
 {{- if and (ne $v.updateStrategy.type "OnDelete") (not (kindIs "invalid" $rolling.maxUnavailable))
@@ -117,6 +118,21 @@
 {{- end -}}
 {{- if or (and (eq $strategy "none") (ne $layout "all-disabled")) (and (eq $strategy "single") (eq $layout "all-balanced")) -}}
 {{- fail (printf "migStrategy: %s cannot advertise the devices of the MIG layout %s. Use mixed, or omit migStrategy" $strategy $layout) -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* Without a cluster, lookup finds no file of config.name. The plugin then refuses such a file itself. */}}
+{{- define "ndp.validateWithoutMps" -}}
+{{- $v := .Values -}}
+{{- if $v.mps.enabled -}}
+{{- fail "mps.disableMPS, mps.enabled: set only one of them" -}}
+{{- end -}}
+{{- $files := $v.config.map -}}
+{{- with $v.config.name }}{{ $files = (lookup "v1" "ConfigMap" (include "ndp.namespace" $) .).data }}{{ end -}}
+{{- range $name, $text := $files -}}
+{{- if (include "ndp.readFiles" (list $text) | fromJson).mps -}}
+{{- fail (printf "mps.disableMPS: the file %s in %s has sharing.mps, which needs the MPS pods. Remove one of the two settings" $name (empty $v.config.name | ternary "config.map" (print "ConfigMap " $v.config.name))) -}}
 {{- end -}}
 {{- end -}}
 {{- end }}
