@@ -87,7 +87,7 @@ def test_top_suggests_a_share_only_for_a_busy_pod_with_one_gpu(fleet):
     fleet.add_pod("ml/train", "n1")
     fleet.add_pod("web/rank", "n1")
     fleet.add_plugin("n1", gpus=[gpu(0, "ml/train", 99, 95.6), gpu(1, "web/rank", 87, 0.65)])
-    printed = (DOCS / "repair.md").read_text().split("$ kubectl ndp top\n")[2].split("```")[0]
+    printed = (DOCS.parent / "monitoring.md").read_text().split("$ kubectl ndp top\n")[2].split("```")[0]
     assert fleet.run("top") == printed
 
     fleet.add_node("n2")

@@ -154,7 +154,7 @@ def test_top_shows_idle_pods_first(fleet):
     fleet.api.objects["/api/v1/namespaces/ml/pods/notebook"]["metadata"]["uid"] = "hidden-name"
     fleet.add_plugin("n1", time="2026-12-04T12:00:00Z", gpus=[
         gpu(0, "hidden-name", idle), gpu(1, "ml/train", idle), gpu(2, "ml/train", busy), gpu(3, "web/embed", busy, 4)])
-    docs = (pathlib.Path(__file__).parents[2] / "docs/reference/repair.md").read_text()
+    docs = (pathlib.Path(__file__).parents[2] / "docs/monitoring.md").read_text()
     assert fleet.run("top") == docs.split("$ kubectl ndp top\n")[1].split("```")[0]
 
     assert fleet.run("top", "-n", "other") == "No pod in the namespace other has a GPU.\n"
