@@ -1,6 +1,7 @@
 """`kubectl ndp migrate` from NVIDIA's DRA driver. tests/cluster/release_takeover.py runs the steps that it prints."""
 
 import json
+import re
 
 import pytest
 import yaml
@@ -12,6 +13,7 @@ from support.sim.node import GPU
 
 DRA = "/apis/resource.k8s.io/v1"
 DRIVER = "gpu.nvidia.com"
+ADMIN = "admin.gpu.nvidia.com"
 OF_HELM = {"meta.helm.sh/release-name": "nvidia", "meta.helm.sh/release-namespace": "gpu"}
 
 
@@ -106,6 +108,47 @@ def test_claims_that_ndp_cannot_take_over_are_named(fleet):
     assert [each.rpartition(": ")[2] for each in plan.problems] == [
         "a/mps (MPS), a/slow (time slice Slow).", "a/vm (vfio), shared (MPS).", "a/monitor.", "a/share."]
     assert plan.values["dra"] == {"adminAccess": True}
+
+
+def test_users_of_the_class_for_monitors_are_named(fleet):
+    def spec(*classes):
+        return {"devices": {"requests": [{"exactly": {"deviceClassName": each}} for each in classes]}}
+
+    put_driver(fleet)
+    fleet.api.put(f"{DRA}/deviceclasses/{ADMIN}", spec={})
+    fleet.api.put(f"{DRA}/namespaces/a/resourceclaims/plain", spec=spec(DRIVER))
+    fleet.api.put(f"{DRA}/namespaces/a/resourceclaimtemplates/plain", spec={"spec": spec(DRIVER)})
+    assert not Takeover(fleet).problems
+    fleet.api.put(f"{DRA}/namespaces/a/resourceclaims/own-class", spec=spec("ours"), status={"allocation": {
+        "devices": {"results": [{"driver": DRIVER, "device": "gpu-admin", "adminAccess": True}]}}})
+    fleet.api.put(f"{DRA}/namespaces/a/resourceclaims/pending", spec=spec(DRIVER, ADMIN))
+    fleet.api.put(f"{DRA}/namespaces/a/resourceclaimtemplates/exporter", spec={"spec": spec(ADMIN)})
+    assert Takeover(fleet, status=1).problem(ADMIN).endswith(": a/own-class, a/pending, a/exporter.")
+
+
+@pytest.mark.parametrize("gates", ["", "FabricManagerPartitioning=true,"])
+def test_fabric_partitions_are_found_in_the_slices(fleet, gates):
+    def publish(driver, attribute):
+        fleet.api.put(f"{DRA}/resourceslices/{driver}", spec={"driver": driver, "nodeName": "n1", "devices": [
+            {"name": "gpu-0"}, {"name": "gpu-1", "attributes": {attribute: {"int": 4}}}]})
+
+    put_driver(fleet)
+    publish(DRIVER, "partitionable")
+    publish("net.example.com", "partition2")
+    assert not Takeover(fleet).problems
+    put_driver(fleet, FEATURE_GATES=gates)
+    publish(DRIVER, "partition2")
+    assert Takeover(fleet, status=1).problem("FabricManagerPartitioning is on")
+
+
+def test_features_that_a_newer_driver_turns_on_by_default_are_named(fleet):
+    def features():
+        return re.findall(r"^(\w+) is on\.", Takeover(fleet).notes, re.MULTILINE)
+
+    put_driver(fleet, FEATURE_GATES="MPSSupport=false,")
+    assert features() == []
+    fleet.api.put(f"{DRA}/deviceclasses/{ADMIN}", spec={})
+    assert features() == ["TimeSlicingSettings", "DeviceMetadata"]
 
 
 def test_shares_of_the_memory_of_whole_gpus_need_not_end(fleet):

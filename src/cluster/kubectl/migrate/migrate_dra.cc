@@ -21,6 +21,12 @@
 namespace ndp::kubectl {
 namespace {
 
+// From version 0.6 on, NVIDIA's driver has this class and device for monitors.
+constexpr std::string_view kAdminClass = "admin.gpu.nvidia.com", kAdminDevice = "gpu-admin";
+// That version also turns these on by default.
+constexpr std::string_view kNewerDefaultGates[] = {"MPSSupport", "TimeSlicingSettings",
+                                                   "DeviceMetadata"};
+
 struct DriverFeature {
   std::string_view gate, text;
   bool changes_offer = false;
@@ -73,6 +79,13 @@ std::string RefusedConfig(const doc::Value& configs) {
   return "";
 }
 
+// `spec`: of a claim.
+bool RequestsAdminClass(const doc::Value& spec) {
+  return std::ranges::any_of(spec.At("devices").At("requests").items(), [](const doc::Value& each) {
+    return each.At("exactly").TextAt("deviceClassName") == kAdminClass;
+  });
+}
+
 bool IsShare(const report::DraResult& result) { return !result.share_id.empty(); }
 
 // A share that ndp would not give: it could not prepare the claim again after a reboot.
@@ -105,6 +118,7 @@ class TakeoverPlanner : StepCommands {
     Features();
     CheckNodes();
     CheckClaims();
+    CheckAdminClass();
     CheckQuotas();
     Neighbours();
     Steps();
@@ -126,6 +140,13 @@ class TakeoverPlanner : StepCommands {
   }
   bool HasGate(std::string_view gate) const {
     return ("," + Variable("FEATURE_GATES")).contains(fmt::format(",{}=true", gate));
+  }
+  // FEATURE_GATES omits the defaults of the driver's version, so its objects have to show them.
+  bool IsOnByDefault(std::string_view gate) const {
+    if (gate == "FabricManagerPartitioning") return objects_.has_fabric_partitions;
+    return std::ranges::count(kNewerDefaultGates, gate) > 0 &&
+           std::ranges::count(objects_.classes, kAdminClass, PathOfObject) > 0 &&
+           !Variable("FEATURE_GATES").contains(fmt::format("{}=false", gate));
   }
   std::string SharesMode() const {
     return HasGate("ConsumableShares") ? Variable("CONSUMABLE_SHARES") : "";
@@ -257,7 +278,7 @@ class TakeoverPlanner : StepCommands {
 
   void Features() {
     for (const DriverFeature& each : kDriverFeatures) {
-      if (!HasGate(each.gate)) continue;
+      if (!HasGate(each.gate) && !IsOnByDefault(each.gate)) continue;
       (each.changes_offer ? plan_.problems : plan_.notes)
           .push_back(fmt::format("{} is on. {}", each.gate, each.text));
     }
@@ -352,6 +373,20 @@ class TakeoverPlanner : StepCommands {
     } else {
       SetDra("adminAccess");
     }
+  }
+
+  void CheckAdminClass() {
+    std::vector<std::string> users;
+    for (const DraObjects::Claim& claim : objects_.claims) {
+      if (claim.needs_admin_device) users.push_back(claim.name);
+    }
+    for (const doc::Value& each : objects_.templates) {
+      if (RequestsAdminClass(each.At("spec").At("spec"))) users.push_back(PathOfObject(each));
+    }
+    Problem(fmt::format("The steps delete the class {} and its device, which ndp lacks. Replace "
+                        "these claims and templates with the one in docs/dra.md#monitor-all-gpus",
+                        kAdminClass),
+            users);
   }
 
   void Neighbours() {
@@ -496,6 +531,11 @@ void DraObjects::AddSlice(const doc::Value& slice) {
   for (const doc::Value& device : spec.At("devices").items()) {
     std::string profile = device.At("attributes").At("profile").TextAt("string");
     if (!profile.empty()) mig_profiles.insert(std::move(profile));
+    for (const doc::Value::Entry& attribute : device.At("attributes").entries()) {
+      constexpr std::string_view kPrefix = "partition";  // and the number of its GPUs
+      if (attribute.key.starts_with(kPrefix) && ParseUnsigned(attribute.key.substr(kPrefix.size())))
+        has_fabric_partitions = true;
+    }
   }
 }
 
@@ -507,7 +547,10 @@ void DraObjects::AddClaim(const doc::Value& claim) {
        .refused_config = RefusedConfig(devices.At("config")),
        .has_admin_access = std::ranges::any_of(results, &report::DraResult::admin_access),
        .has_share = std::ranges::any_of(results, IsShare),
-       .has_refused_share = std::ranges::any_of(results, IsRefusedShare)});
+       .has_refused_share = std::ranges::any_of(results, IsRefusedShare),
+       .needs_admin_device =
+           RequestsAdminClass(claim.At("spec")) ||
+           std::ranges::count(results, kAdminDevice, &report::DraResult::device) > 0});
 }
 
 Migration PlanTakeover(DaemonSet driver, const MigrationFacts& facts, const DraObjects& objects) {

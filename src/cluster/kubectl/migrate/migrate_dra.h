@@ -17,11 +17,13 @@ struct DraObjects {
     std::string name;
     std::string refused_config;  // what ndp refuses; empty if nothing
     bool has_admin_access = false, has_share = false, has_refused_share = false;
+    bool needs_admin_device = false;
   };
   void AddSlice(const doc::Value& slice);
   void AddClaim(const doc::Value& claim);
 
   std::set<std::string> nodes, mig_profiles;  // in the slices of NVIDIA's driver
+  bool has_fabric_partitions = false;         // likewise
   std::vector<Claim> claims;
   std::vector<doc::Value> classes, templates, quotas;
 };
@@ -29,7 +31,8 @@ struct DraObjects {
 // What PlanTakeover reads of each of them, as Query::fields.
 inline constexpr std::string_view kTakeoverFields =
     "{metadata: {name, namespace}, spec: {driver, nodeName, config, "
-    "devices: {attributes: {profile}}, spec: {devices}}, status: {allocation: {devices}}}";
+    "devices: {attributes: {profile, 'partition*'}, requests: {exactly: {deviceClassName}}}, "
+    "spec: {devices}}, status: {allocation: {devices}}}";
 
 Migration PlanTakeover(DaemonSet driver, const MigrationFacts& facts, const DraObjects& objects);
 

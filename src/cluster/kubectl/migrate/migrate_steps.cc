@@ -12,6 +12,7 @@
 
 #include "base/text.h"
 #include "kube/names.h"
+#include "kube/object.h"
 #include "kubectl/fleet.h"
 #include "kubectl/migrate/migrate.h"
 #include "kubectl/migrate/migrate_commands.h"
@@ -110,7 +111,11 @@ class StepPlanner : StepCommands {
     };
     for (const DaemonSet& mps : CompanionsThatRun("mps-control-daemon")) {
       if (mps.pod().At("hostNetwork").AsBool().value_or(false)) set("enableHostNetwork", true);
-      const doc::Value& resources = mps.ContainerThatRuns("mps-control-daemon").At("resources");
+      const doc::Value& daemon = mps.ContainerThatRuns("mps-control-daemon");
+      const std::string gpus =
+          kube::ItemWith(daemon.At("env"), "name", "NVIDIA_VISIBLE_DEVICES").TextAt("value");
+      if (!gpus.empty() && gpus != "all") set("nvidiaVisibleDevices", gpus);
+      const doc::Value& resources = daemon.At("resources");
       if (!resources.entries().empty() && resources != old_.PluginContainer().At("resources"))
         set("resources", resources);
       if (!mps.pod().At("hostPID").AsBool().value_or(false)) {
