@@ -18,7 +18,7 @@ def all_of_kind(kind, value):
     """So a new value of the chart is tested without a change here."""
     values = {}
     for path, key in KEYS.items():
-        if key["kind"] == kind and path != "devicePlugin.enabled":
+        if key["kind"] == kind and path not in ("devicePlugin.enabled", "mps.disableMPS"):
             *sections, name = path.split(".")
             section = values
             for each in sections:
