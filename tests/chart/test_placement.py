@@ -88,13 +88,20 @@ def test_the_term_for_full_nodes_keeps_the_users_terms():
 
 
 @pytest.mark.parametrize("values", [{}, {"componentSelectorLabels": {"enabled": True}},
-                                    {"selectorLabelsOverride": {"app": "mine"}}])
+                                    {"selectorLabelsOverride": {"app": "mine"}},
+                                    {"selectorLabelsOverride": {"app.kubernetes.io/instance": "r"}}])
 def test_the_term_for_full_nodes_selects_only_the_plugins_pods(values):
     release = Release(values | {"mps": {"enabled": True}, "gfd": {"enabled": True}})
     ((term,),) = release.pod()["affinity"]["podAntiAffinity"].values()
     selected = [name for name, spec in release.daemonsets.items()
                 if term["labelSelector"]["matchLabels"].items() <= spec["template"]["metadata"]["labels"].items()]
     assert selected == [NAME] and len(release.daemonsets) == 3
+
+
+def test_an_empty_list_removes_the_term_for_full_nodes():
+    apart = {"requiredDuringSchedulingIgnoredDuringExecution": []}
+    affinity = Release({"affinity": {"podAntiAffinity": apart}}).pod()["affinity"]
+    assert affinity == Release({}).pod()["affinity"] | {"podAntiAffinity": apart}
 
 
 @pytest.mark.parametrize("agent", [{"enabled": False}, {"labelNode": False}])

@@ -191,13 +191,17 @@ FALLBACK_STRATEGIES: {{ quote .Values.config.fallbackStrategies }}
 {{/*
 The affinity of the plugin's pods. The agent gives a node at its pod limit this label, with a value of its own. There, a
 new pod waits until the old one has gone, and preemption cannot help it, because both have the same priority. The term
-does not apply to a node without the label.
+does not apply to a node without the label. An empty list of required terms stays empty, because the admission plugin
+LimitPodHardAntiAffinityTopology forbids this term.
 */}}
 {{- define "ndp.pluginAffinity" -}}
 {{- $affinity := deepCopy (.Values.affinity | default dict) -}}
 {{- $apart := $affinity.podAntiAffinity | default dict -}}
-{{- $term := dict "topologyKey" "nvidia.com/ndp.full" "labelSelector" (dict "matchLabels" (include "ndp.selectorLabels" . | fromYaml)) -}}
-{{- $_ := append ($apart.requiredDuringSchedulingIgnoredDuringExecution | default list) $term | set $apart "requiredDuringSchedulingIgnoredDuringExecution" -}}
+{{- $term := dict "topologyKey" "nvidia.com/ndp.full" "labelSelector" (dict "matchLabels" (include "ndp.pluginLabels" . | fromYaml)) -}}
+{{- $required := $apart.requiredDuringSchedulingIgnoredDuringExecution -}}
+{{- if or $required (kindIs "invalid" $required) -}}
+  {{- $_ := append ($required | default list) $term | set $apart "requiredDuringSchedulingIgnoredDuringExecution" -}}
+{{- end -}}
 {{ set $affinity "podAntiAffinity" $apart | toYaml }}
 {{- end }}
 
