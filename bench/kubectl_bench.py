@@ -25,7 +25,7 @@ import harness
 from large_cluster import GPUS, NODE, POD, POOL, Cluster, compact
 
 # For the built-in client, with up to 3,000 nodes. The limit of memory also holds with 5,000.
-MOST_MIB, MOST_IN_FLIGHT = 64, 20
+MOST_MIB, MOST_MIB_OF_WHY, MOST_IN_FLIGHT = 64, 32, 20
 MOST_ROUNDS = {"top": 320, "top-json": 320, "top-team": 15, "move": 50, "move-named": 50}
 
 
@@ -38,6 +38,7 @@ def commands(cluster: Cluster) -> dict[str, tuple[list[str], str, int]]:
         "overview-json": (["-o", "json"], '"model": "H100"', nodes),
         "why-pending": (["why", "ml/waiting"], rf"0 on {nodes} nodes|{NODE}0\b.*{NODE}2\b", 1),
         "why-running": (["why", f"ml/{POD}1"], "It uses GPU 1 ", 1),
+        "why-daemonset": (["why", "ds/workers", "-n", "gpu"], f"DaemonSet workers, running: {nodes}\n", 1),
         "top": (["top"], "90%", nodes * GPUS),
         "top-json": (["top", "-o", "json"], '"loadPercent": 90', nodes * GPUS),
         "top-team": (["top", "-n", "small"], "90%", 1),
@@ -149,7 +150,8 @@ class Server:
 
 
 def missed_targets(name: str, nodes: int, cost: Cost) -> list[str]:
-    limits = {"MiB": (cost.mib, MOST_MIB if nodes <= 5000 else None),
+    most_mib = MOST_MIB_OF_WHY if name.startswith("why") else MOST_MIB
+    limits = {"MiB": (cost.mib, most_mib if nodes <= 5000 else None),
               "requests in flight": (cost.in_flight, MOST_IN_FLIGHT),
               "rounds": (cost.rounds, MOST_ROUNDS.get(name) if nodes <= 3000 else None)}
     return [f"{name} with {nodes:,} nodes: more than {most} {unit}" for unit, (value, most) in limits.items()

@@ -222,6 +222,9 @@ class Cluster:
         if path.endswith("/pods/waiting"):
             return compact({"metadata": {"name": "waiting", "namespace": "ml"}, "status": {"phase": "Pending"},
                             "spec": {"containers": [{"name": "c", "resources": {"limits": {GPU: "1"}}}]}})
+        if path.endswith("/daemonsets/workers"):
+            made = json.loads(self.daemon_set(0))
+            return compact(made | {"metadata": {"name": "workers", "namespace": "gpu"}})
         if path.endswith("/proxy/configz"):
             return compact({"kubeletconfig": {"topologyManagerPolicy": "none"}})
         if path == "/version":

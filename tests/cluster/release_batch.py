@@ -1,9 +1,10 @@
-"""`kubectl ndp why` beside the real scheduler and Job controller, and the settings of docs/batch.md. `make dra-test`.
+"""`kubectl ndp why` beside the real scheduler and controllers, and the settings of docs/batch.md. `make dra-test`.
 
 The node `node` has 16 GPUs and the device plugin. The node `second` has two GPUs and DRA.
 """
 
 import contextlib
+import urllib.error
 
 import pytest
 import yaml
@@ -229,3 +230,143 @@ def test_a_gang_survives_an_xid_that_terminates_all_its_ranks(cluster):
         assert outcome("gang") == {"Complete"}
         assert cluster.api("GET", f"{JOBS}/gang")["status"]["failed"] == 4
         until_printed(cluster, "this Job has completed", "why", "gang")
+
+
+class Team:
+    """A namespace with real controllers. Its pods wait for a node, so they need neither a GPU nor ndp."""
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+
+    def path(self, plural):
+        group = {"jobs": "apis/batch", "pods": "api", "events": "api", "resourcequotas": "api"}.get(plural, "apis/apps")
+        return f"/{group}/v1/namespaces/team/{plural}"
+
+    def add(self, plural, name, pod=None, **spec):
+        template = {"metadata": {"labels": {"app": "model", "name": name}},
+                    "spec": {"containers": [main_container({GPU: 1})], "schedulingGates": [{"name": "test"}]}}
+        if plural == "jobs":
+            template["spec"]["restartPolicy"] = "Never"
+        else:
+            spec["selector"] = {"matchExpressions": [{"key": "app", "operator": "In", "values": ["model", "other"]},
+                                                     {"key": "canary", "operator": "DoesNotExist"}]}
+        template["spec"] |= pod or {}
+        self.cluster.api("POST", self.path(plural), {"metadata": {"name": name}, "spec": spec | {"template": template}})
+
+    def limit_pods(self, count):
+        path, hard = self.path("resourcequotas"), {"hard": {"pods": str(count)}}
+        if self.cluster.names(path):
+            self.cluster.api("PATCH", f"{path}/pods", {"spec": hard})
+        else:
+            self.cluster.api("POST", path, {"metadata": {"name": "pods"}, "spec": hard})
+        eventually(lambda: self.status("resourcequotas", "pods")["hard"] == hard["hard"], "the quota applies", 180)
+
+    def status(self, plural, name):
+        return self.cluster.api("GET", f"{self.path(plural)}/{name}")["status"]
+
+    def pods(self, name, count):
+        def listed():
+            found = self.cluster.list(f"{self.path('pods')}?labelSelector=name%3D{name}")
+            return len(found) == count and [each["metadata"] for each in found]
+
+        return eventually(listed, f"{name} has {count} pods", 300, 0.3)
+
+    def report_fault(self, pod):
+        self.cluster.api("POST", self.path("events"), {
+            "metadata": {"generateName": "fault-"}, "type": "Warning", "reason": "Xid48", "message": "XID 48",
+            "involvedObject": {"kind": "Pod", "namespace": "team", "name": pod["name"], "uid": pod["uid"]}})
+
+    def why(self, words, name):
+        return until_printed(self.cluster, words, "why", name, "-n", "team")
+
+
+@pytest.fixture
+def team(machine):
+    if "team" not in machine.names("/api/v1/namespaces"):
+        machine.api("POST", "/api/v1/namespaces", {"metadata": {"name": "team"}})
+    made = Team(machine)
+    controllers = machine.start_more_controllers(",".join(
+        f"{each}-controller" for each in ("job", "deployment", "replicaset", "statefulset", "resourcequota")))
+    yield made
+    controllers.kill()
+    controllers.wait()
+    for plural in "jobs", "deployments", "replicasets", "statefulsets", "daemonsets", "resourcequotas", "events":
+        machine.api("DELETE", f"{made.path(plural)}?propagationPolicy=Background")
+    for name in machine.names(made.path("pods")):
+        with contextlib.suppress(urllib.error.HTTPError):  # the garbage collector deletes them too
+            machine.api("PATCH", f"{made.path('pods')}/{name}", {"metadata": {"finalizers": None}})
+            machine.api("DELETE", f"{made.path('pods')}/{name}?gracePeriodSeconds=0")
+
+
+def test_a_job_gets_its_pods_after_its_events_are_used_up(team):
+    team.limit_pods(30)
+    team.add("jobs", "large", parallelism=32, completions=32, completionMode="Indexed")
+    team.pods("large", 30)
+    assert "exceeded quota" in team.why("Job large cannot create its pods", "job/large")
+    team.limit_pods(32)
+    eventually(lambda: team.status("jobs", "large")["active"] == 32, "all pods exist", 300, 0.3)
+    events = team.cluster.list(f"{team.path('events')}?fieldSelector=involvedObject.name%3Dlarge")
+    assert sum(each["count"] for each in events if each["reason"] == "SuccessfulCreate") < 32
+    said = team.why("Pods of Job large, waiting: ", "job/large")
+    assert "waits for the scheduling gate" in said and "quota" not in said
+
+
+@pytest.mark.parametrize(("plural", "length", "spec"), [
+    ("jobs", 60, {}), ("jobs", 57, {"completionMode": "Indexed", "completions": 1}),
+    ("deployments", 20, {}), ("deployments", 52, {}), ("deployments", 60, {}), ("statefulsets", 20, {}),
+    ("daemonsets", 60, {"pod": {"nodeSelector": {HOST: "node"}}})])
+def test_the_fault_of_a_deleted_pod_is_found_by_its_name(team, plural, length, spec):
+    name = f"{plural}-{length}-finetune-llama-70b-instruct-lr3e-5-seed42-20270108-workers"[:length - 1] + "x"
+    team.add(plural, name, **spec)
+    (pod,) = team.pods(name, 1)
+    team.report_fault(pod)
+    team.why(f"with a GPU fault: {pod['name']}\n", f"{plural}/{name}")
+    team.cluster.api("DELETE", f"{team.path('pods')}/{pod['name']}")
+    said = team.why(f"Deleted pods whose events report a GPU fault: {pod['name']}\n", f"{plural}/{name}")
+    assert "with a GPU fault" not in said
+
+
+def test_a_job_fails_while_its_pod_hangs(team):
+    # No kubelet confirms the deletion.
+    team.add("jobs", "hangs", {"nodeName": "lost", "schedulingGates": []})
+    (pod,) = team.pods("hangs", 1)
+    team.cluster.api("PATCH", f"{team.path('jobs')}/hangs", {"spec": {"activeDeadlineSeconds": 1}})
+    eventually(lambda: team.status("jobs", "hangs")["conditions"], "the deadline has passed", 180, 0.2)
+    said = team.why(f"Pods of Job hangs, terminating: {pod['name']}\n", "job/hangs")
+    assert "Job hangs has failed" in said and "it is being deleted" in said
+    assert [each["type"] for each in team.status("jobs", "hangs")["conditions"]] == ["FailureTarget"]
+
+
+def test_an_indexed_job_does_not_get_the_pods_of_another_job(team):
+    team.add("jobs", "train", parallelism=2, completions=2, completionMode="Indexed")
+    team.pods("train", 2)
+    for other in "train-1", "train-7":
+        team.add("jobs", other)
+        (pod,) = team.pods(other, 1)
+        team.report_fault(pod)
+        assert "GPU fault" not in team.why("Pods of Job train, waiting", "job/train")
+        team.cluster.api("DELETE", f"{team.path('pods')}/{pod['name']}")
+        team.why(f"Deleted pods whose events report a GPU fault: {pod['name']}\n", f"job/{other}")
+        assert "GPU fault" not in team.why("Pods of Job train, waiting", "job/train")
+
+
+@pytest.mark.parametrize(("kind", "spec"), [
+    ("Deployment", {}), ("StatefulSet", {}), ("DaemonSet", {"pod": {"nodeSelector": {HOST: "node"}}})])
+def test_a_workload_from_a_refusal_to_no_replicas(team, kind, spec):
+    plural = f"{kind.lower()}s"
+    team.add("jobs", "neighbour")  # the selector matches its pod too
+    team.pods("neighbour", 1)
+    team.limit_pods(1)
+    team.add(plural, "serve", **spec)
+    assert "exceeded quota" in team.why(f"{kind} serve cannot create its pods", f"{plural}/serve")
+    team.why("cannot create it", "serve")
+    team.limit_pods(2)
+    (pod,) = team.pods("serve", 1)
+    said = team.why(f"team/{pod['name']}: it waits for the scheduling gate", f"{kind.lower()}.apps/serve")
+    assert f"Pods of {kind} serve, waiting: {pod['name']}\n" in said and "neighbour" not in said
+    if kind == "DaemonSet":
+        patch, says = {"template": {"spec": {"nodeSelector": {HOST: "none"}}}}, "no node is eligible"
+    else:
+        patch, says = {"replicas": 0}, "is scaled to 0 replicas"
+    team.cluster.api("PATCH", f"{team.path(plural)}/serve", {"spec": patch})
+    team.why(says, f"{plural}/serve")

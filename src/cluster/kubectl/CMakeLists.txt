@@ -9,7 +9,7 @@ ndp_library(NAME kubectl
     move/move.cc move/move_check.cc move/move_step.cc
     why/why.cc why/why_claims.cc why/why_driver.cc why/why_events.cc why/why_memory.cc why/why_waits.cc
     top/top.cc top/top_memory.cc
-    node/node.cc why/job.cc why/rollout.cc why/why_deleted.cc why/why_excluded.cc
+    node/node.cc why/job.cc why/rollout.cc why/why_deleted.cc why/why_excluded.cc why/workload.cc
     fleet_reports.cc node_view.cc report_limits.cc
     why/error_steps.cc why/evidence.cc why/known_errors.cc why/why_failed.cc why/why_gpus.cc why/why_running.cc why/why_starting.cc
   HDRS daemon_sets.h dead_pods.h dra.h fleet.h kubectl.h placement.h plugin.h print.h quotas.h read.h slices.h
@@ -20,7 +20,7 @@ ndp_library(NAME kubectl
     move/move.h move/move_check.h move/move_step.h
     node/node.h
     fleet_reports.h node_view.h report_limits.h
-    why/error_steps.h why/evidence.h why/job.h why/known_errors.h why/pod_on_node.h why/rollout.h why/why.h
+    why/error_steps.h why/evidence.h why/job.h why/known_errors.h why/pod_on_node.h why/rollout.h why/why.h why/workload.h
     top/top.h top/top_memory.h
   LINUX_SRCS access/built_in_client.cc access/platform_linux.cc
   PORTABLE_SRCS access/platform_portable.cc

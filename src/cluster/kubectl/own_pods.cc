@@ -19,6 +19,7 @@
 #include "kubectl/report_limits.h"
 #include "kubectl/why/pod_on_node.h"
 #include "kubectl/why/why.h"
+#include "kubectl/why/workload.h"
 #include "report/awaited_pods.h"
 
 namespace ndp::kubectl {
@@ -83,7 +84,7 @@ Answer WaitsOnFullNode(const std::string& node, const std::string& old_pod) {
                               "waits instead of preempting another pod",
                               node),
           .next_step =
-              "wait until a pod terminates there, or delete the old ndp pod. Running pods "
+              "cordon it until a pod terminates there, or delete the old ndp pod. Running pods "
               "keep their GPUs, but new pods get none until the new ndp pod is ready" +
               report::DeletePodsClause(std::array{old_pod})};
 }
@@ -129,7 +130,8 @@ std::string ReadCreateProblem(Cluster& cluster, const std::string& name_space,
                       events.push_back(event);
                   });
   const doc::Value newest = NewestEvent(events, {"FailedCreate", "SuccessfulCreate"});
-  if (newest.TextAt("reason") != "FailedCreate") return "";
+  if (newest.TextAt("reason") != "FailedCreate" || IsRefusalOutdated(cluster, name_space, newest))
+    return "";
   return "; the DaemonSet cannot create pods: " + AsPlainLine(Quoted(newest.TextAt("message")));
 }
 

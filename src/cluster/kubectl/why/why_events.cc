@@ -6,6 +6,7 @@
 
 #include "base/text.h"
 #include "kube/eviction_reasons.h"
+#include "kubectl/why/job.h"
 #include "kubectl/why/why.h"
 
 namespace ndp::kubectl {
@@ -14,7 +15,6 @@ namespace {
 constexpr std::string_view kDigits = "0123456789";
 // Of the hash in the name of a ReplicaSet. It has no vowels.
 constexpr std::string_view kHashLetters = "0123456789bcdfghjklmnpqrstvwxz";
-constexpr std::size_t kRandomLetters = 5;  // at the end of a generated name
 
 bool ConsistsOf(std::string_view text, std::string_view letters) {
   return !text.empty() && text.find_first_not_of(letters) == std::string_view::npos;
@@ -62,24 +62,30 @@ bool MayCreate(const doc::Value& owner, std::string_view name) {
   return end.size() == kRandomLetters && !end.contains('-');
 }
 
-Answer ExplainMissingPod(const std::string& name, const std::vector<doc::Value>& events) {
+doc::Value RefusalOfPod(const std::string& name, const std::vector<doc::Value>& events) {
   std::vector<doc::Value> of_owners;
   std::ranges::copy_if(events, std::back_inserter(of_owners), [&name](const doc::Value& event) {
     return MayCreate(event.At("involvedObject"), name);
   });
   const doc::Value event = NewestEvent(of_owners, {"SuccessfulCreate", "FailedCreate"});
-  if (event.TextAt("reason") == "FailedCreate") {
+  return event.TextAt("reason") == "FailedCreate" ? event : doc::Value();
+}
+
+std::string StepForRefusal(std::string_view message) {
+  return message.contains("RuntimeClass")
+             ? "create the RuntimeClass. If it is NVIDIA's and the nodes use the strategy "
+               "driver-mounts, cdi-mounts or cdi-cri, you can remove runtimeClassName instead"
+             : "check its pod template, and the quotas and policies of the namespace";
+}
+
+Answer ExplainMissingPod(const std::string& name, const std::vector<doc::Value>& events) {
+  if (const doc::Value event = RefusalOfPod(name, events); !event.is_null()) {
     const doc::Value& owner = event.At("involvedObject");
     const std::string message = event.TextAt("message");
-    return {
-        .text = fmt::format("there is no such pod: {} {} cannot create it", owner.TextAt("kind"),
-                            owner.TextAt("name")),
-        .details = {"An event says: " + Quoted(message)},
-        .next_step =
-            message.contains("RuntimeClass")
-                ? "create the RuntimeClass. If it is NVIDIA's and the nodes use the strategy "
-                  "driver-mounts, cdi-mounts or cdi-cri, you can remove runtimeClassName instead"
-                : "check its pod template, and the quotas and policies of the namespace"};
+    return {.text = fmt::format("there is no such pod: {} {} cannot create it",
+                                owner.TextAt("kind"), owner.TextAt("name")),
+            .details = {"An event says: " + Quoted(message)},
+            .next_step = StepForRefusal(message)};
   }
   Answer answer{
       .text = "there is no such pod",

@@ -223,6 +223,32 @@ TEST(Why, OnlyTheNewestEventCounts) {
   EXPECT_EQ(ExplainPod(facts).text, "no node advertises nvidia.com/gpu");
 }
 
+TEST(Why, AnEventDoesNotOverruleANewerStatus) {
+  PodFacts facts = Pod("nodeName: n1,", "phase: Pending");
+  for (const char* reason : {"FailedScheduling", "FailedScaleUp", "FailedResourceClaimCreation"}) {
+    facts.events = {Event(reason, "1")};
+    EXPECT_EQ(ExplainPod(facts).text, "it is starting on node n1") << reason;
+  }
+  facts.claims = {{.name = "", .template_name = "t"}};
+  EXPECT_EQ(ExplainPod(facts).text, "it does not start on node n1");
+
+  facts = Pod("nodeName: n1,", R"(phase: Pending, initContainerStatuses: [{name: i, state:
+      {terminated: {exitCode: 0, startedAt: "2026-01-01T08:00:00Z"}}}])");
+  facts.events = {Event("Pulling", "2026-01-01T07:59:59Z")};
+  EXPECT_EQ(ExplainPod(facts).text, "it is starting on node n1");
+  facts.events = {Event("Pulling", "2026-01-01T08:00:00Z")};
+  EXPECT_EQ(ExplainPod(facts).text, "it is starting on node n1: its image is being pulled");
+
+  facts = Pod("", "phase: Pending");
+  facts.fleet.emplace();
+  facts.now = *ParseWallTime("2026-01-01T08:30:00Z");
+  facts.events = {Event("TriggeredScaleUp", "2026-01-01T08:00:00Z")};
+  EXPECT_EQ(ExplainPod(facts).text, "it waits for a node that the autoscaler is adding");
+  facts.events = {Event("TriggeredScaleUp", "2026-01-01T07:59:59Z")};
+  EXPECT_EQ(ExplainPod(facts).text, "no node advertises nvidia.com/gpu");
+  EXPECT_THAT(ExplainPod(facts).next_step, HasSubstr("announced a node over 30 minutes ago"));
+}
+
 TEST(Why, FreeGpusOfANodeThatTakesNoPodsDoNotCount) {
   PodFacts facts = Pod("", "phase: Pending");
   facts.fleet.emplace().nodes = {Node(8, 8, 0), Node(8, 8, 8)};
