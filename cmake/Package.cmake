@@ -1,7 +1,10 @@
 # The .deb, .rpm and tar archive.
 
 # The SBOM names the version of the linked libstdc++.
-file(CONFIGURE OUTPUT compiler-version.txt CONTENT ${CMAKE_CXX_COMPILER_VERSION})
+if(NOT NDP_LIBSTDCXX_VERSION)
+  set(NDP_LIBSTDCXX_VERSION ${CMAKE_CXX_COMPILER_VERSION})
+endif()
+file(CONFIGURE OUTPUT libstdcxx-version.txt CONTENT ${NDP_LIBSTDCXX_VERSION})
 
 # deploy/package/build.sh writes the packages' texts and runs CPack.
 set(files ${CMAKE_SOURCE_DIR}/deploy/package)

@@ -17,6 +17,10 @@ ndp_third_party(ndp_abseil ${abseil_parts})
 string(REPLACE absl_base absl_* abseil ${absl_base_a})
 file(GLOB abseil ${abseil})
 list(JOIN abseil , abseil)
+# The libgcc of cmake/arm64.cmake comes without libatomic, which no archive for arm64 calls.
+if(NOT CMAKE_CROSSCOMPILING)
+  set(atomic -latomic)
+endif()
 ndp_third_party(ndp_grpc -Wl,-Bstatic -lgrpc++_unsecure -lgrpc_unsecure -lgpr -lprotobuf -lcares
-  -laddress_sorting -lupb -lre2 -lz -Wl,--start-group,${abseil},--end-group -latomic -Wl,-Bdynamic
+  -laddress_sorting -lupb -lre2 -lz -Wl,--start-group,${abseil},--end-group ${atomic} -Wl,-Bdynamic
   Threads::Threads ${CMAKE_DL_LIBS} m rt)

@@ -7,7 +7,6 @@ set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
 read -ra libraries <<<"$(tools/install-deps.sh --libraries)"
-cross_runtime=libstdc++-12-dev-arm64-cross
 sysroot=build/arm64-libraries
 
 # installed ROOT PACKAGE...: prints the name and version of each package that is installed.
@@ -27,7 +26,7 @@ outdated() {
   done <<<"$present"
 }
 
-outdated_on_host() { outdated "$(dpkg --print-architecture)" "" "${libraries[@]}" "$@"; }
+outdated_on_host() { outdated "$(dpkg --print-architecture)" "" "${libraries[@]}"; }
 
 explain() {
   printf '%s\n%s\nTo update them, run: sudo apt-get update && sudo apt-get install %s\n' \
@@ -43,12 +42,12 @@ case ${1:-} in
     fi
     ;;
   update)
-    old=$(outdated_on_host "$cross_runtime")
+    old=$(outdated_on_host)
     if [[ -n $old && $(id -u) -eq 0 ]]; then
       printf 'updating:\n%s\n' "$old"
       apt-get update -qq
       cut -d' ' -f1 <<<"$old" | DEBIAN_FRONTEND=noninteractive xargs apt-get install -y -qq --no-install-recommends >/dev/null
-      old=$(outdated_on_host "$cross_runtime")
+      old=$(outdated_on_host)
     fi
     if [[ -n $old ]]; then
       explain "A release must not link these outdated libraries:" "$old"
@@ -61,7 +60,7 @@ case ${1:-} in
   track)
     # Ninja misses an update, because the files of a package keep the time at which Debian built them.
     if [[ $2 == */arm64 ]]; then
-      versions=$(installed "$sysroot" "${libraries[@]}" && installed "" "$cross_runtime")
+      versions=$(installed "$sysroot" "${libraries[@]}")
     else
       versions=$(installed "" "${libraries[@]}" && { c++ -dumpfullversion 2>/dev/null || true; })
     fi

@@ -117,13 +117,10 @@ def lay_out(arch: str, build: str) -> pathlib.Path:
 def add_linked_packages(root: pathlib.Path, arch: str, build: str) -> None:
     """Adds them to dpkg's status file, which security scanners read, and their licences."""
     libraries = ROOT / f"build/{arch}-libraries"  # only there if compiled on another architecture
-    packages = dict.fromkeys(LINKED, libraries) if libraries.exists() else dict.fromkeys(LINKED, "/")
-    if libraries.exists():
-        packages[f"libstdc++-12-dev-{arch}-cross"] = "/"
-    else:
-        add_runtime(root, (ROOT / build / "compiler-version.txt").read_text().strip())
+    origin = libraries if libraries.exists() else pathlib.Path("/")
+    add_runtime(root, (ROOT / build / "libstdcxx-version.txt").read_text().strip())
     with (root / "var/lib/dpkg/status").open("a") as status:
-        for package, origin in packages.items():
+        for package in LINKED:
             status.write(dpkg_query(origin, "-s", package) + "\n")
             (root / "usr/share/doc" / package).mkdir()
             shutil.copy(f"/usr/share/doc/{package}/copyright", root / "usr/share/doc" / package)
@@ -146,12 +143,9 @@ def list_packages(root: pathlib.Path, arch: str, only_linked: bool = False) -> d
     packages.append({"name": "debian", "SPDXID": system, "versionInfo": release, "downloadLocation": "NOASSERTION",
                      "primaryPackagePurpose": "OPERATING-SYSTEM"})  # fmt: skip
     relationships = [("SPDXRef-DOCUMENT", "DESCRIBES", "SPDXRef-ndp"), ("SPDXRef-ndp", "DEPENDS_ON", system)]
-    fields = "${Package};${Version};${Architecture};${source:Package} ${source:Version};${Built-Using}\n"
+    fields = "${Package};${Version};${Architecture};${source:Package} ${source:Version}\n"
     for line in dpkg_query(root, "-W", "-f", fields).splitlines():
-        name, version, package_arch, source, built_using = line.split(";")
-        # The source package of a cross compiler only repackages that of GCC, which has the advisories.
-        if name.endswith("-cross") and (gcc := re.search(r"(gcc-\d+) \(= (\S+)\)", built_using)):
-            source = " ".join(gcc.groups())
+        name, version, package_arch, source = line.split(";")
         if only_linked and name in INSTALLED:
             continue
         purl = f"pkg:deb/debian/{quote(name)}@{quote(version)}?arch={package_arch}&distro=debian-{release}"
@@ -161,27 +155,26 @@ def list_packages(root: pathlib.Path, arch: str, only_linked: bool = False) -> d
             "versionInfo": version,
             "supplier": "Organization: Debian",
             "downloadLocation": "NOASSERTION",
-            "licenseDeclared": GCC_LICENCE if name.startswith("libstdc++") else (INSTALLED | LINKED)[name],
+            "licenseDeclared": (INSTALLED | LINKED)[name],
             "sourceInfo": f"built package from: {source}",
             "externalRefs": [{"referenceCategory": "PACKAGE-MANAGER", "referenceType": "purl", "referenceLocator": purl}],
         })  # fmt: skip
         relationships.append((system, "CONTAINS", packages[-1]["SPDXID"]))
         if name not in INSTALLED:
             relationships.append(("SPDXRef-ndp", "STATIC_LINK", packages[-1]["SPDXID"]))
-    if (root / RUNTIME).exists():
-        version = (root / RUNTIME / "version").read_text().strip()
-        packages.append({
-            "name": RUNTIME.name,
-            "SPDXID": "SPDXRef-libstdcxx",
-            "versionInfo": version,
-            "supplier": "Organization: Free Software Foundation",
-            "downloadLocation": "NOASSERTION",
-            "licenseDeclared": GCC_LICENCE,
-            "sourceInfo": f"built package from: gcc {version}",
-            "externalRefs": [{"referenceCategory": "PACKAGE-MANAGER", "referenceType": "purl",
-                              "referenceLocator": f"pkg:generic/gcc@{version}"}],
-        })  # fmt: skip
-        relationships.append(("SPDXRef-ndp", "STATIC_LINK", packages[-1]["SPDXID"]))
+    version = (root / RUNTIME / "version").read_text().strip()
+    packages.append({
+        "name": RUNTIME.name,
+        "SPDXID": "SPDXRef-libstdcxx",
+        "versionInfo": version,
+        "supplier": "Organization: Free Software Foundation",
+        "downloadLocation": "NOASSERTION",
+        "licenseDeclared": GCC_LICENCE,
+        "sourceInfo": f"built package from: gcc {version}",
+        "externalRefs": [{"referenceCategory": "PACKAGE-MANAGER", "referenceType": "purl",
+                          "referenceLocator": f"pkg:generic/gcc@{version}"}],
+    })  # fmt: skip
+    relationships.append(("SPDXRef-ndp", "STATIC_LINK", packages[-1]["SPDXID"]))
     return {
         "spdxVersion": "SPDX-2.3",
         "dataLicense": "CC0-1.0",

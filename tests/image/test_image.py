@@ -123,11 +123,15 @@ def test_the_sbom_names_the_release_and_the_source_packages_as_trivy_reads_them(
     assert sources.items() >= {"libssl-dev": "openssl", "libc6": "glibc", "libgrpc++-dev": "grpc"}.items()
 
 
-def test_the_sbom_names_the_libstdcxx_of_the_compiler(image):
+@pytest.mark.parametrize("program", PROGRAMS)
+def test_the_sbom_names_the_libstdcxx_that_is_linked(image, program):
     spdx = json.loads((image.root / "usr/share/doc/ndp/packages.spdx.json").read_text())
     (runtime,) = [each for each in spdx["packages"] if each["name"].startswith("libstdc++")]
-    source = "gcc-12 12." if image.arch == "arm64" else "gcc " + subprocess.getoutput("c++ -dumpfullversion")
-    assert runtime["sourceInfo"].startswith(f"built package from: {source}")
+    version = runtime["versionInfo"]
+    assert int(version.split(".")[0]) >= 16 and runtime["sourceInfo"] == f"built package from: gcc {version}"
+    # This section names the compiler of each linked object, and GCC compiles its own library.
+    compilers = subprocess.check_output(["readelf", "-p", ".comment", image.root / "usr/bin" / program], text=True)
+    assert version in re.findall(r"GCC: \(.*\) (\S+)", compilers)
 
 
 @pytest.mark.skipif(len(ARCHITECTURES) > 1, reason="one name has one architecture in Docker")

@@ -132,7 +132,7 @@ def test_native_dist_needs_no_go_or_cross_compiler_and_ships_a_license(clone, tm
     (clone / "LICENSE").write_text(text)
     missing = tmp_path / "missing"
     missing.mkdir()
-    for name in ["go", "helm", "micromamba", "aarch64-linux-gnu-g++", "aarch64-linux-gnu-strip"]:
+    for name in ["go", "helm", "micromamba", "clang++-22", "aarch64-linux-gnu-strip"]:
         (missing / name).symlink_to("/bin/false")
     assert not re.search("arm64|helm", output("make", "--dry-run", "native-dist", cwd=clone))
     env = os.environ | {"PATH": f"{missing}:{os.environ['PATH']}"}
