@@ -5,9 +5,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 root=$(realpath ../..)
 
-# The toolkit has the newest version.
-go -C nvcdi mod download github.com/NVIDIA/go-nvml
-header=$(go -C nvcdi list -m -f '{{.Dir}}' github.com/NVIDIA/go-nvml)/gen/nvml
+go mod download github.com/NVIDIA/go-nvml
+header=$(go list -m -f '{{.Dir}}' github.com/NVIDIA/go-nvml)/gen/nvml
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
