@@ -58,7 +58,7 @@ rm "$root/.ndp-sim/ndp-sim"
 cp "$(command -v ndp-sim)" "$root/.ndp-sim/"
 ln -s .. "$root/.ndp-sim/root"
 print_nvidia_smi >"$root/usr/bin/nvidia-smi"
-# These mounts stay writable in a pod that mounts the root read-only, as the chart of ndp 0.7 does, except under Docker.
+# These mounts stay writable in a pod that mounts the root read-only, as ndp's chart can, except under Docker.
 for path in .ndp-sim dev; do mount -o bind "$root/$path" "$root/$path"; done
 
 touch /tmp/ready

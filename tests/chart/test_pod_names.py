@@ -5,7 +5,6 @@ import pytest
 from support.shipped.chart import Release, env
 
 POLICY = {"networkPolicy": {"enabled": True, "from": [{"podSelector": {}}]}}
-OLD_DEFAULT = "devicePlugin.hidePodNames"
 
 
 def values(*files, **plugin):
@@ -16,8 +15,8 @@ def values(*files, **plugin):
 @pytest.mark.parametrize(("given", "variable", "subject"), [
     (values(), None, None),
     (values(hidePodNames=True), "true", None),
-    (values(hidePodNames=False), None, OLD_DEFAULT),
-    (values("web: {hidePodNames: true}", hidePodNames=False), None, OLD_DEFAULT),
+    (values(hidePodNames=False), None, None),
+    (values("web: {hidePodNames: true}", hidePodNames=False), None, None),
     (values(env={"HIDE_POD_NAMES": False}), "false", "devicePlugin.env.HIDE_POD_NAMES"),
     (values(hidePodNames=True, env={"HIDE_POD_NAMES": "0"}), "0", "devicePlugin.env.HIDE_POD_NAMES"),
     (values(hidePodNames=False, env={"HIDE_POD_NAMES": "false"}) | POLICY, "false", None),

@@ -13,6 +13,7 @@ from support.sim.dra import Dra
 from support.sim.last_release import last_release, with_last_release
 from support.sim.mps import Mps
 from support.sim.node import GPU, LASTING, eventually
+from support.sim.service import start_service
 
 __all__ = ["agent", "agents"]
 
@@ -97,6 +98,18 @@ def test_the_mps_pod(node, old_plugin):
         assert "CUDA_MPS_PIPE_DIRECTORY" in node.allocate(1)["response"]["envs"]
         # These are H100s, on which only the last release's MPS pod sets a compute limit.
         assert [each["reason"] for each in plugin.conditions()] == ([] if old_plugin else ["MpsUnsafeLimit"])
+
+
+def test_the_service_gets_the_fences_of_the_pod(node, old_plugin):
+    node.up("dgx-h100", "--gpus", "2")
+    node.start_kubelet()
+    (node.dir / "fences.yaml").write_text("fences:\n- {index: 1, reason: RMA 4712}\n")
+    with release(not old_plugin, "sim.node"):
+        service = start_service(node)
+    with release(old_plugin, "sim.node"):
+        node.start_plugin(config={"health": {"fencesFile": str(node.dir / "fences.yaml")}})
+    node.wait_for(capacity=2, allocatable=1)
+    assert service.conditions("RMA 4712", index=1)
 
 
 def test_a_rollout_keeps_faults_and_fences(node, old_plugin):

@@ -43,6 +43,7 @@ def comparable(text):
     """Without what differs between two runs, and without text for people."""
     text = re.sub(r'"(message|nextStep|text|what|PcieLinkNarrow|module|id)":"(\\.|[^"\\])*"', r'"\1":TEXT', text)
     text = re.sub(r'"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z"', "TIME", text)
+    text = text.replace(',"reportVersion":1', "")  # 0.14 writes it, and does not read it
     text = re.sub(r'"inode":"?\d+"?', '"inode":NUMBER', text)
     text = re.sub(r"\b\d{19}\b", "NANOSECONDS", text)
     return re.sub(r'"(lastFault|updated|deadline|resetAt|ended|xidCleared)":\d{10,18}\b', r'"\1":SINCE_BOOT', text)
@@ -80,6 +81,7 @@ def same_names(node, sample, directory):
     if RECORD:
         return same(node, sample, lambda: names(directory))
     wanted = set((LAST / sample).read_text().splitlines())
+    wanted.discard("- .checks-limits-v1")  # 0.14 writes it, and does not read it
     same(node, sample, lambda: names(directory), lambda text: wanted & set(text.splitlines()))
 
 

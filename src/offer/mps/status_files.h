@@ -2,7 +2,6 @@
 // that both see. Any thread.
 //
 //   .lock                 locked as long as the program runs, so a killed one is noticed
-//   .checks-limits-v1     locked too, if the program is a version that reads its limits back
 //   .exclusive-gpus       the PCI addresses of the GPUs that it has put in the exclusive mode
 //   .ready                exists while all resources are ready
 //   .not-installed        exists if the driver lacks the programs of MPS
@@ -33,13 +32,9 @@ namespace ndp::mps {
 
 inline constexpr const char* kExclusiveGpus = ".exclusive-gpus";
 
-struct RootLock {
-  os::FileLock checks_limits;
-  os::FileLock runs;
-};
 // Fails with kUnavailable if another instance of the program runs. Removes what a killed one has
 // left.
-Result<RootLock> LockRoot(const std::filesystem::path& root);
+Result<os::FileLock> LockRoot(const std::filesystem::path& root);
 bool ProgramRuns(const std::filesystem::path& root);
 // Whether the program has put the GPU in the exclusive compute mode, and has not restored it yet.
 bool WasMadeExclusive(const std::filesystem::path& root, const std::string& pci_bus_id);

@@ -87,7 +87,7 @@ class Supervisor {
   config::Loaded loaded_;
   const std::filesystem::path root_;
   Conditions conditions_;
-  std::optional<RootLock> lock_;
+  std::optional<os::FileLock> lock_;
   std::map<std::string, std::unique_ptr<Daemon>> daemons_;  // by resource
   std::set<std::string> without_server_;  // resources whose last server did not start
 
