@@ -73,6 +73,16 @@ def test_a_crash_is_unknown_and_a_short_restart_is_nothing(agent, node):
     until(agent, "False Fenced", "True NoRepairNeeded")
 
 
+def test_conflicts_that_do_not_end_are_logged(agent):
+    agent.serve()
+    agent.api.refuse = {"/nodes/n1/status": 409}
+    agent.start(*BOTH)
+    eventually(lambda: f"condition {REPAIR} is not set" in agent.log(), "the agent warns")
+    agent.api.refuse = {}
+    until(agent, "True NoFaults", "True NoRepairNeeded")
+    assert agent.log().count(f"condition {REPAIR} is not set") == 1
+
+
 def test_a_pod_that_is_stopped_leaves_no_true(agent):
     plugin = agent.serve()
     agent.start(*BOTH)

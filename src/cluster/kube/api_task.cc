@@ -54,13 +54,17 @@ void ApiTask::OnDone(const ApiResponse& answer) {
   running_ = false;
   if (answer.ok()) {
     logged_ = -1;
+    conflicts_ = 0;
     soon_.Reset();
     rarely_.Reset();
     if (again_) Run();
     return;
   }
-  // A conflict only means that another client was faster.
-  if (answer.status != 409 && std::exchange(logged_, answer.status) != answer.status) {
+  // A conflict only means that another client was faster, but it may always be.
+  constexpr int kSilentConflicts = 2;
+  if (answer.status == 409) ++conflicts_;
+  const bool is_silent = answer.status == 409 && conflicts_ <= kSilentConflicts;
+  if (!is_silent && std::exchange(logged_, answer.status) != answer.status) {
     log::Warning(trouble_, {{"error", answer.error}});
   }
   retry_ = loop_.After((IsRefused(answer) ? rarely_ : soon_).Next(), [this] { Run(); });

@@ -41,7 +41,8 @@ class ApiTask {
   const Work work_;
   bool running_ = false;
   bool again_ = false;
-  int logged_ = -1;  // the status of the error that was logged last; -1: none since it worked
+  int logged_ = -1;    // the status of the error that was logged last; -1: none since it worked
+  int conflicts_ = 0;  // since it worked
   Backoff soon_;
   Backoff rarely_{std::chrono::hours(1)};
   os::EventLoop::Handle retry_;
