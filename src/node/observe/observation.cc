@@ -6,6 +6,7 @@
 #include <optional>
 #include <utility>
 
+#include "base/fabric_steps.h"
 #include "inventory/pci_bus.h"
 
 namespace ndp::observe {
@@ -113,7 +114,10 @@ std::vector<Condition> ObservedConditions(const std::vector<Condition>& found,
                (MayComeFromLostAccess(each) && is_denied(gpu))) {
       continue;
     } else {
+      const bool is_of_guest = each.next_step.ends_with(kFabricStepOfGuest);
       each.next_step = StepWithoutPlugin(each);
+      if (is_of_guest && !each.next_step.ends_with(kFabricStepOfGuest))
+        each.next_step += kFabricStepOfGuest;
     }
     observed.push_back(std::move(each));
   }

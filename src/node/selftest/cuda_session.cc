@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/clock.h"
+#include "base/fabric_steps.h"
 #include "base/text.h"
 #include "selftest/child.h"
 #include "selftest/kernel.h"
@@ -25,7 +26,10 @@ std::string StepAfter(int status) {
     case kJitCompilerNotFound:
       return "libnvidia-ptxjitcompiler.so.1 is missing: install it with the version of the driver";
     case kSystemNotReady:
-      return "start nvidia-fabricmanager";
+      return fmt::format(
+          "if the node has NVSwitches, start nvidia-fabricmanager{}; if the GPU is confidential, "
+          "check `nvidia-smi conf-compute -grs`",
+          kFabricStepOfGuest);
     case kSystemDriverMismatch:
       return "libcuda and the kernel module have different versions: reboot the node";
     case kOutOfMemory:

@@ -9,6 +9,7 @@
 #include <set>
 #include <utility>
 
+#include "base/fabric_steps.h"
 #include "base/ids.h"
 #include "base/text.h"
 #include "doc/fields.h"
@@ -184,10 +185,16 @@ CheckResult JudgeHealth(const health::ProbeResult& probe, const inventory::Gpu& 
       health::Judge(probe, health::ChecksFor(gpu),
                     {.fabric_expected = machine.has_nvswitch, .blame_gpu = is_usual});
   if (judged.lost) return {Outcome::kFailed, "", judged.lost->Message(), kKernelLogStep};
+  // `machine` may have been made from this GPU alone.
+  const BoardFacts board{probe.sample.passed_through, machine.has_nvswitch,
+                         machine.gpus.size() + machine.unlisted.size()};
+  const auto step_of = [&board](const health::Finding& finding) {
+    return finding.next_step + FabricStepOfGuest(finding.reason, board);
+  };
   if (!judged.bad.empty()) {
     const health::Finding& first = judged.bad.front();
     return {Outcome::kFailed, "", first.message,
-            first.next_step.empty() ? kKernelLogStep : first.next_step};
+            first.next_step.empty() ? kKernelLogStep : step_of(first)};
   }
   if (const int action = probe.sample.recovery_action.value_or(0);
       action != 0 && action != health::kRecoverImexDomain) {
@@ -201,7 +208,7 @@ CheckResult JudgeHealth(const health::ProbeResult& probe, const inventory::Gpu& 
   for (const health::Finding& each : judged.warnings) {
     if (in_pod && each.reason == Reason::kNoPermission) continue;  // it needs no more rights
     message += "; but " + each.message;
-    if (next_step.empty()) next_step = each.next_step;
+    if (next_step.empty()) next_step = step_of(each);
   }
   // The driver asks nvidia_uvm for this, without which CUDA does not start.
   if (gpu.addressing_failure && machine.platform == inventory::Platform::kNvml) {
