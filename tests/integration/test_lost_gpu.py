@@ -93,6 +93,15 @@ def test_the_others_are_withheld_if_the_hook_must_stay(node, strategy):
     assert new.way()["strategy"] == CDI
 
 
+def test_the_gpu_operator_is_not_told_to_use_auto(node):
+    up(node, mode("legacy"))
+    ndp = Instance(node, "device-plugin", "--device-list-strategy=envvar", config=quick(),
+                   env={"DEPLOYED_BY": "gpu-operator"}).serve(4)
+    lose(node, ndp, offered=0)
+    assert [each["nextStep"] for each in ndp.plugin.conditions(reason="LegacyHookFails")] == [
+        "drain and reboot the node"]
+
+
 @pytest.mark.parametrize(("files", "api"), [({TOOLKIT_CONFIG: "[damaged"}, "device-plugin"), (mode("legacy"), "dra")])
 def test_nothing_is_withheld_in_doubt_or_from_claims(node, files, api):
     up(node, files)

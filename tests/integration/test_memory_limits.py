@@ -385,6 +385,30 @@ def test_a_layout_is_refused_if_its_devices_would_get_no_limit(node, hides_profi
 
 
 @needs_root  # to create the nodes of MIG devices
+@pytest.mark.parametrize("obstacle", ["MigChangeFailed", "MigChangePending"])
+def test_a_limit_for_an_unfinished_layout_names_that_layout(node, obstacle):
+    up(node, "a30")
+    plugin = node.start_plugin("--mig-strategy=single", config=with_layout("all-2g.12gb", memoryLimit="12Gi"))
+    mig_layouts.until_state(plugin, "all-2g.12gb")
+    node.wait_for(allocatable=8 * len(node.gpus()))
+    if obstacle == "MigChangeFailed":
+        node.sim("set --instances-open 1")
+    else:
+        node.allocate(1, pod="p")
+    node.write_config(with_layout("all-1g.6gb", memoryLimit="6Gi"))
+    step = f"complete the change to the MIG layout all-1g.6gb, as {obstacle} says; or remove memoryLimit"
+    eventually(lambda: {each["nextStep"] for each in plugin.conditions(reason=REASON, blocks=True)} == {step},
+               "the step names the layout", pause=0.1)
+
+
+def test_the_gpu_operator_gets_its_own_value_for_cdi(node):
+    up(node, "pcie-t4")
+    plugin = node.start_plugin(config=config("envvar", memoryLimit="5Gi"), env={"DEPLOYED_BY": "gpu-operator"})
+    (found,) = eventually(lambda: plugin.conditions(reason=REASON, blocks=True), "the shares are withheld")
+    assert "cdi.enabled=true" in found["nextStep"] and "-mounts" not in found["nextStep"]
+
+
+@needs_root  # to create the nodes of MIG devices
 @pytest.mark.parametrize("strategy", ["single", "mixed"])
 def test_the_devices_of_a_lost_gpu_do_not_keep_a_layout_and_its_limit_from_the_others(node, strategy):
     def settings(profile, limit):

@@ -8,6 +8,7 @@
 #include "base/one_line.h"
 #include "base/text.h"
 #include "cdi/delivery.h"
+#include "config/deployment.h"
 #include "config/enum_names.h"
 #include "dra/devices.h"
 #include "report/dra_rules.h"
@@ -64,15 +65,15 @@ std::vector<Condition> FindLacksOfCluster(const config::Settings& settings,
   // A runtime without CDI would start the pods without their GPUs. But at a boot, a node that
   // uses DRA must not leave it only because its runtime has not started yet.
   if (has_cdi == cdi::Fact::kNo || (has_cdi == cdi::Fact::kUnseen && !facts.is_open)) {
-    lacks.push_back(Lacks(
-        has_cdi == cdi::Fact::kNo ? runtime + " has no CDI, or it is off"
-                                  : fmt::format("cannot tell whether {} uses CDI", runtime),
-        fmt::format(
-            "use containerd 2, containerd 1.7 with `enable_cdi = true`, or CRI-O{}",
-            settings.plugin.uses_cdi()
-                ? ""
-                : "; if the runtime does use CDI, say so with the deviceListStrategy cdi-mounts"),
-        Reason::kNoCdiInRuntime));
+    lacks.push_back(
+        Lacks(has_cdi == cdi::Fact::kNo ? runtime + " has no CDI, or it is off"
+                                        : fmt::format("cannot tell whether {} uses CDI", runtime),
+              fmt::format("use containerd 2, containerd 1.7 with `enable_cdi = true`, or CRI-O{}",
+                          settings.plugin.uses_cdi()
+                              ? ""
+                              : "; if the runtime does use CDI, " +
+                                    config::HowToUseCdi(settings.plugin.deployment)),
+              Reason::kNoCdiInRuntime));
   }
   return lacks;
 }

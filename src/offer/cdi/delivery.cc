@@ -376,7 +376,9 @@ class NeedFinder {
       need.text =
           "an older crun fails on hooks if a container's root is read-only, and the node has no "
           "/bin/sh to ignore that";
-      need.next_step = "use crun 1.28 or runc, or " + Set("DEVICE_LIST_STRATEGY", "driver-mounts");
+      need.next_step = "use crun 1.28 or runc";
+      if (settings_.plugin.deployment != config::Deployment::kGpuOperator)
+        need.next_step += ", or " + Set("DEVICE_LIST_STRATEGY", "driver-mounts");
     }
     Add(std::move(need));
   }

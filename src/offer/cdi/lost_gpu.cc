@@ -82,9 +82,13 @@ std::vector<Condition> CheckLegacyHook(const resources::Inputs& in, const Delive
       facts.platform != inventory::Platform::kNvml || facts.toolkit.is_legacy != Fact::kYes) {
     return {};
   }
-  const std::string meanwhile =
-      delivery.may_change ? "use NVIDIA's container toolkit 1.18 or later in its mode auto"
-                          : HowToChooseAuto(in.settings.plugin.deployment);
+  const config::Deployment deployment = in.settings.plugin.deployment;
+  std::string step = "drain and reboot the node";
+  if (delivery.may_change || deployment != config::Deployment::kGpuOperator) {
+    step += "; to use the other GPUs until then, ";
+    step += delivery.may_change ? "use NVIDIA's container toolkit 1.18 or later in its mode auto"
+                                : HowToChooseAuto(deployment);
+  }
   std::vector<Condition> conditions;
   conditions.reserve(in.resources.resources.size());
   for (const resources::Resource& resource : in.resources.resources) {
@@ -95,7 +99,7 @@ std::vector<Condition> CheckLegacyHook(const resources::Inputs& in, const Delive
          .message = fmt::format("a GPU is lost, and with {} NVIDIA's legacy hook then starts no "
                                 "container on the other GPUs",
                                 delivery.name()),
-         .next_step = "drain and reboot the node; to use the other GPUs until then, " + meanwhile,
+         .next_step = step,
          .blocks = true,
          .cause = Cause::kTransition});
   }

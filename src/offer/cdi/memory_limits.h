@@ -4,6 +4,7 @@
 #pragma once
 
 #include <set>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -26,11 +27,13 @@ bool NamesShares(std::string_view answer, std::string_view uuid);
 
 // The limits that this node can set. Adds conditions that withhold the shares with other limits,
 // unless a limit is at least the device's memory. Adds a warning if the driver may forget limits.
+// `of_maintenance`: the node's conditions of that source, which affect only the texts.
 MemoryLimits PlanMemoryLimits(const config::Settings& settings,
                               const inventory::MachineState& machine,
                               const resources::Resources& offered, const Delivery& delivery,
                               std::vector<Condition>& conditions,
-                              config::Api api = config::Api::kDevicePlugin);
+                              config::Api api = config::Api::kDevicePlugin,
+                              std::span<const Condition> of_maintenance = {});
 // How far the node can hold claims to the amounts of memory that they ask for.
 struct ClaimLimits {
   std::set<std::string> limited;   // the GPUs on which a container gets its limit, by UUID

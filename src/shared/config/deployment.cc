@@ -67,6 +67,13 @@ std::string HowToSet(Deployment deployment, std::string_view variable, std::stri
   return fmt::format("set {}={} (in ndp's chart: {})", variable, value, names.in_charts);
 }
 
+std::string HowToUseCdi(Deployment deployment) {
+  return deployment == Deployment::kGpuOperator
+             ? "set cdi.enabled=true in the GPU Operator's values, and remove any "
+               "DEVICE_LIST_STRATEGY from their devicePlugin.env"
+             : "set deviceListStrategy to cdi-mounts";
+}
+
 std::string HowToMakePrivileged(Deployment deployment) {
   switch (deployment) {
     case Deployment::kNdp:

@@ -24,6 +24,10 @@ Deployment DeploymentIn(const doc::Value& settings);
 // "set mig.strategy=mixed in the GPU Operator's values" for MIG_STRATEGY and "mixed".
 std::string HowToSet(Deployment deployment, std::string_view variable, std::string_view value);
 
+// From 26.7.3 on, the GPU Operator stops reconciling if CDI is enabled, and the strategy has
+// neither cdi-cri nor cdi-annotations. So no step names auto, cdi-mounts or driver-mounts there.
+std::string HowToUseCdi(Deployment deployment);
+
 std::string HowToMakePrivileged(Deployment deployment);
 std::string HowToTurnMigOff(Deployment deployment);
 // So that the plugin can ask the kubelet which pods hold devices.
