@@ -141,6 +141,11 @@ def test_a_pod_on_a_gpu_in_mig_mode_is_told(fleet):
     ("CUDA error 205", "/dev/shm"), ("CUDA error 804", "reboot the node"),
     ("cudaGetDeviceCount returned 802\n-> system not yet initialized", "fabricmanager"),
     ("CUDA failed:\nforward compatibility was attempted on non supported HW", "reboot the node"),
+    ("nvls.cc:1 NCCL WARN Cuda failure 'uncorrectable NVLink error detected'", "the job's nodes"),
+    ("CUDA_ERROR_NVLINK_UNCORRECTABLE", "the job's nodes"), ("cuda:0 has a mean error 3.2", None),
+    ("RuntimeError: CUDA driver initialization failed, you might not have a CUDA gpu.", "n1 selftest"),
+    ("RuntimeError: CUDA error: initialization error", "n1 selftest"),
+    ("CUDA initialization error: out of memory", "reduce the GPU memory"),
     ("device cuda:0\nvalidation error 46.2", None), ("search on cuda:0 returned 100 results", None),
     ("cuda: error 1000", None), ("cuda: error 350", None), ("nvidia/cuda: HTTP error 401", None),
     ("unresolvable CDI devices nvidia.com/gpu=0", None)])

@@ -80,6 +80,8 @@ LINES = [
     ("Error", "ImportError: libcuda.so.1: cannot open shared object file: No such file or directory", "n1 doctor"),
     ("StartError", INIT + 'exec: "nvidia-smi": executable file not found in $PATH: unknown', "n1 doctor"),
     ("Error", "CUDA error 35: CUDA driver version is insufficient for CUDA runtime version", "update the driver"),
+    ("Error", TORCH + "3: initialization error", "n1 selftest"),
+    ("Error", "RuntimeError: CUDA error: uncorrectable NVLink error detected during the execution", "degraded GPU"),
     ("Error", TORCH + "46: CUDA-capable device(s) is/are busy or unavailable", "compute-mode"),
     ("Error", TORCH + "100: no CUDA-capable device is detected", "CUDA_VISIBLE_DEVICES"),
     ("Error", "RuntimeError: CUDA error: no kernel image is available for execution on the device", "capability"),

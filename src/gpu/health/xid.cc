@@ -4,6 +4,8 @@
 #include <array>
 #include <span>
 
+#include "config/driver_xids.h"
+
 namespace ndp::health {
 namespace {
 
@@ -53,11 +55,6 @@ constexpr auto kApplication = std::to_array<Range>({One(8),
                                                     One(109),
                                                     {126, 135},
                                                     One(139)});
-
-// These have several causes, so the driver's recovery action decides. All drivers with XIDs from
-// 174 on report that action, and some of those XIDs are mere notices. 182 is a fatal PCIe error.
-constexpr auto kDriver =
-    std::to_array<Range>({{144, 150}, One(154), One(159), {174, 181}, {183, 255}});
 
 // The catalogue's action is a reset or a restart. 167 and 169 have none yet, but are like 158 and
 // 62.
@@ -155,7 +152,7 @@ static_assert(std::ranges::is_sorted(kMeanings, {}, &Meaning::xid));
 XidClass CatalogueClass(std::uint64_t xid) {
   if (In(kIgnore, xid)) return XidClass::kIgnore;
   if (In(kApplication, xid)) return XidClass::kApplication;
-  if (In(kDriver, xid)) return XidClass::kDriver;
+  if (config::HasClassDriverByDefault(xid)) return XidClass::kDriver;
   if (In(kReset, xid)) return XidClass::kReset;
   return XidClass::kFault;
 }

@@ -2,7 +2,7 @@ ndp_library(NAME config
   SRCS choice.cc codec.cc deployment.cc file.cc load.cc load_files.cc mistakes.cc option_table.cc resolve.cc
        chart_keys.cc chart_values.cc mig_configs.cc sections.cc selector.cc sharing.cc show.cc variables.cc
   HDRS choice.h codec.h enum_names.h file.h load.h mistakes.h option.h resolve.h sections.h selector.h
-       chart_keys.h chart_values.h deployment.h mig_configs.h settings.h variables.h
+       chart_keys.h chart_values.h deployment.h driver_xids.h mig_configs.h settings.h variables.h
   DEPS base os doc
   TESTS codec_test.cc file_test.cc load_test.cc option_test.cc sections_test.cc selector_test.cc
         chart_values_test.cc deployment_test.cc sharing_test.cc variables_test.cc)

@@ -24,6 +24,7 @@ std::string StepForUserNamespace(const PodFacts& facts);
 std::string StepForFailedHook(const PodFacts& facts);
 std::string StepForForwardCompatibility(const PodFacts& facts);
 std::string StepForLostAccess(const PodFacts& facts);
+std::string StepForSystemNotReady(const PodFacts& facts);
 std::string StepForNccl(const PodFacts& facts);
 
 }  // namespace ndp::kubectl

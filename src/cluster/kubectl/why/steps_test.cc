@@ -122,6 +122,7 @@ const std::map<std::string_view, std::string_view> kOptionOfName = {
     // The report does not have these.
     {"devicePlugin.env.NVIDIA_VISIBLE_DEVICES", ""},
     {"NCCL_NVLS_ENABLE", ""},
+    {"NVreg_NvLinkDisable", ""},
     {"--compute-mode", ""},
     {"--output", ""},
     {"--runtime", ""},
@@ -209,6 +210,51 @@ TEST(Steps, NameTheOperatorsValuesAgainstLostAccess) {
        ScenesOf(ErrorSource::kProgram, "initialize nvml&unknown error", "nodeName: n1,")) {
     EXPECT_THAT(AnswerOn(node, facts).next_step,
                 testing::EndsWith("=true in devicePlugin.env of the GPU Operator's values"));
+  }
+}
+
+TEST(Steps, NameNoStrategyOfNdpInTheOperator) {
+  const auto expect_none = [](const std::string& step) {
+    EXPECT_THAT(step, testing::Not(testing::ContainsRegex("=auto|cdi-mounts|driver-mounts")));
+  };
+  for (const char* strategy : {"envvar", "volume-mounts", "'cdi-annotations, cdi-cri'"}) {
+    const report::NodeReport node = *report::FromJson(*doc::ParseYaml(fmt::format(
+        "{{gpus: [{{}}], deviceList: {{strategy: {}}}, settings: {{deployed-by: {{value: "
+        "gpu-operator}}}}}}",
+        strategy)));
+    for (PodFacts& facts : AllScenes()) expect_none(AnswerOn(node, facts).next_step);
+  }
+  // The Operator's own pod does not start, so there is no report.
+  for (PodFacts& facts : AllScenes()) {
+    doc::Value& spec = *facts.pod.Find("spec");
+    spec.Set("containers", *doc::ParseYaml("[{name: nvidia-device-plugin}]"));
+    spec.Set("initContainers", *doc::ParseYaml("[{name: toolkit-validation}]"));
+    expect_none(ExplainPod(facts).next_step);
+  }
+}
+
+TEST(Steps, ForError802FitWhatTheNodeReports) {
+  using Names = std::vector<std::string>;
+  const std::string board = "gpus: [{}, {}, {}, {}, {}, {}, {}, {}]";
+  const auto with = [](const char* reason) {
+    return fmt::format(", conditions: [{{reason: {}, gpu: GPU-9}}]", reason);
+  };
+  const std::pair<std::string, Names> rows[] = {
+      {"gpus: []", {"fabricmanager", "NvLinkDisable", "conf-compute"}},
+      {"gpus: [{computeCapability: '9.0'}]", {"fabricmanager", "NvLinkDisable", "conf-compute"}},
+      {"gpus: [{computeCapability: '12.0'}]", {"conf-compute"}},
+      {"gpus: [{}]" + with("ConfidentialNotReady"), {"conf-compute"}},
+      {"gpus: [{}]" + with("NotInFabric"), {"fabricmanager", "NvLinkDisable"}},
+      {"gpus: [{}]" + with("NoNvLinks"), {"fabricmanager"}},
+      {board, {"fabricmanager", "conf-compute"}},
+      {board + with("NotInFabric"), {"fabricmanager"}}};
+  for (const auto& [report, expected] : rows) {
+    PodFacts facts = ScenesOf(ErrorSource::kProgram, "cuda error 802", "nodeName: n1,").back();
+    const std::string step =
+        AnswerOn(*report::FromJson(*doc::ParseYaml("{" + report + "}")), facts).next_step;
+    Names named = {"fabricmanager", "NvLinkDisable", "conf-compute"};
+    std::erase_if(named, [&step](const std::string& name) { return !step.contains(name); });
+    EXPECT_EQ(named, expected) << report << ": " << step;
   }
 }
 
