@@ -174,6 +174,30 @@ def test_a_timeout_of_gpm_counts_as_any_other_and_is_not_repeated(node):
     assert plugin.log().count("a driver call has timed out") == 1 and withheld() == {node.uuid(0)}
 
 
+@pytest.mark.parametrize("functions", [
+    [SAMPLE], ["nvmlDeviceGetEncoderUtilization", "nvmlDeviceGetDecoderUtilization"],
+    ["nvmlDeviceGetEnforcedPowerLimit", "nvmlDeviceGetMaxClockInfo"]], ids=["GPM", "video", "limits"])
+def test_a_query_that_times_out_from_the_start_is_not_repeated(node, functions):
+    faults = [f"function --function {name} {fault}" for name in functions for fault in ("--latency 2s", "--error unknown")]
+    serve(node, 1, "set --memory-used 400", *faults, config=quick())
+    node.until_called(POLL, 25)
+    node.wait_for(allocatable=1)
+    assert [node.calls()[name] for name in functions] == [1] * len(functions)
+
+
+def test_a_mean_of_zero_does_not_hide_a_gpu_that_is_busy(node):
+    """For up to a second, the polls have the last answer of GPM."""
+    def busy():
+        metrics = plugin.get("/metrics")[1]
+        return re.search(r"^DCGM_FI_DEV_GPU_UTIL\{.*\} 100$", metrics, re.MULTILINE) and metrics
+
+    plugin = serve(node, 1, args=["--dcgm-metrics"], config=quick())
+    until_use(plugin, smActivityPercent=0)
+    node.sim("set --load 100")
+    assert not re.findall(r"^(?:ndp_gpu_load_ratio|DCGM_FI_PROF_GR_ENGINE_ACTIVE)\{.*\} 0$",
+                          eventually(busy, "a poll has seen the load"), re.MULTILINE)
+
+
 def test_samples_are_a_second_apart_and_end_with_the_session(node):
     began = time.monotonic()
     plugin = serve(node, 1, "set --load 40")

@@ -44,6 +44,10 @@ class GpuQuery {
   // Fails if a call has said that the GPU is lost or stalled, or that the driver has gone. Then
   // values that are missing are not unsupported.
   Reply<> CheckReached() const;
+  // Whether the gate is closed, or a call has failed so late that it may have timed out.
+  bool may_have_timed_out() const {
+    return doubtful_calls_ > 0 || (unreachable_ && unreachable_->stalled());
+  }
 
   const Library& lib;
   abi::Device device = nullptr;
