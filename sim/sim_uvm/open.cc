@@ -6,9 +6,25 @@
 
 #include <cerrno>
 #include <cstdarg>
+#include <filesystem>
+#include <fstream>
+#include <string>
 #include <string_view>
 
 #include "sim_state/uvm.h"
+
+namespace {
+
+// Only root's simulator makes device nodes, so dev.list says which of them exist.
+bool IsRemoved(const char* path) {
+  std::ifstream list(std::filesystem::path(path).parent_path() += ".list");
+  for (std::string word; list >> word;) {
+    if (word == "/dev/nvidia-uvm") return false;
+  }
+  return list.is_open();
+}
+
+}  // namespace
 
 // NOLINTBEGIN(readability-identifier-naming, cert-dcl50-cpp): the C library's functions.
 
@@ -21,8 +37,8 @@ extern "C" [[gnu::visibility("default")]] int open(const char* path, int flags, 
     va_end(more);
   }
   if ((flags & O_PATH) == 0 && std::string_view(path).ends_with("/dev/nvidia-uvm")) {
-    if (ndp::sim::UvmHasFailed(path)) {
-      errno = EIO;
+    if (IsRemoved(path) || ndp::sim::UvmHasFailed(path)) {
+      errno = IsRemoved(path) ? ENOENT : EIO;
       return -1;
     }
     path = "/dev/null";

@@ -120,6 +120,16 @@ def replace_node_of_uvm(node):
     return path
 
 
+def test_the_refusal_ends_with_the_module(node):
+    """Only a GPU container's hook may load the module again, so no open succeeds before that."""
+    up(node)
+    ndp = start(node).serve(4)
+    node.sim("driver uvm-error")
+    lose(node, ndp, offered=0)
+    node.remove_device("/dev/nvidia-uvm")
+    eventually(lambda: not ndp.plugin.conditions(reason=REASON), "the other GPUs are no longer withheld for it")
+
+
 def is_being_opened(fifo):
     """If so, that open returns."""
     try:

@@ -34,10 +34,10 @@ bool HasLostGpu(const resources::Inputs& in) {
 
 std::optional<Condition> UvmProbe::Update(const resources::Inputs& in, const os::HostFs& devices,
                                           bool is_released) {
-  // Only an open that succeeds ends a refusal. Clearing or excluding the GPU does not.
+  // Only another open ends a refusal. Clearing or excluding the GPU does not.
   if (!refuses_ && !HasLostGpu(in)) return std::nullopt;
   if (!is_released && open_ == nullptr && !pause_ &&
-      in.machine->device_nodes.contains(kUvmDevice)) {
+      (refuses_ || in.machine->device_nodes.contains(kUvmDevice))) {
     Open(devices, in.settings.health.polling.interval);
   }
   if (!refuses_) return std::nullopt;
@@ -71,8 +71,9 @@ void UvmProbe::Open(const os::HostFs& devices, Duration interval) {
 void UvmProbe::OnAnswer(int error, Duration interval) {
   open_.reset();
   first_answer_.Cancel();
+  const bool is_unloaded = error == ENOENT || error == ENXIO || error == ENODEV;
   // Other errors, such as a missing permission, say nothing about the module.
-  if (error == 0 || error == EIO) refuses_ = error == EIO;
+  if (error == 0 || error == EIO || is_unloaded) refuses_ = error == EIO;
   if (error == 0) interval = std::min(interval, kLongestPauseWhileOpen);
   pause_ = context_.loop.After(interval, [this] {
     pause_.Cancel();
