@@ -5,6 +5,7 @@ import pytest
 from support.sim import rebuilt
 from support.sim.node import eventually, quick
 from support.sim.observer import Observer
+from support.sim.pci import put_on_bus
 from support.sim.selftest import selftest
 
 H100 = {"name": "NVIDIA H100 80GB HBM3", "memoryMiB": 81559, "computeCapability": "9.0", "architecture": 9}
@@ -14,6 +15,8 @@ OF_GUEST = "NVreg_NvLinkDisable=1"
 def up(node, gpus, links, passed_through):
     rebuilt.up(node, [H100 | {"pci": [f"{4 + each:02x}:00" for each in range(gpus)]}], links={links: 18})
     node.sim(f"set --passed-through {passed_through}")
+    for gpu in node.gpus():
+        put_on_bus(node, gpu["pci"], "nvidia")
 
 
 def step_of(program, reason):
