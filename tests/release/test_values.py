@@ -44,6 +44,7 @@ CASES = {str(file.relative_to(ROOT)): yaml.safe_load(file.read_text())
     "no privileges": {"securityContext": {"runAsUser": 0}},
     "privileges": {"securityContext": {"privileged": True}},
     "own files": {"config": {"name": "mine"}},
+    "no MPS": {"config": {"name": "mine"}, "mps": {"disableMPS": True}},
     "other files": {"config": {"map": {"default": "version: v1", "b": ONE_STRATEGY % "cdi-cri", "c": MPS}}},
     "files with envvar": {"config": {"map": {"default": "version: v1", "b": ONE_STRATEGY % "envvar"}}},
     "chosen file": {"config": {"map": {"default": "version: v1", "b": "rescanInterval: 9s"}, "default": "b"}},

@@ -202,7 +202,8 @@ class ValuesReader {
         named.contains("driver-mounts") ||
         (!needs_runtime && (named.empty() || named.contains("auto") || named.contains("cdi")));
     out_.variables["WAIT_FOR_DRIVER"] = opens_driver ? "true" : "false";
-    if (Text("mps.enabled") == "true" || file_has_mps_ || has_own_files) {
+    if (Text("mps.disableMPS") != "true" &&
+        (Text("mps.enabled") == "true" || file_has_mps_ || has_own_files)) {
       out_.variables["MPS_ROOT"] = Text("mps.root");
     }
     if (const std::string name = Text("mig.configMap"); !name.empty()) {
