@@ -52,7 +52,7 @@ def test_ignoring_an_xid_changes_no_other_class(node):
 
 
 def test_the_eviction_delay(node):
-    plugin = start(node, health_of("docs/evict.md", "evictionDelay"))
+    plugin = start(node, health_of("docs/install.md", "evictionDelay"))
     node.sim("set --gpu 0 --recovery-action 4")
     (fault,) = eventually(lambda: plugin.conditions(reason="RecoveryAction", blocks=True), "the GPU is draining")
     assert datetime.fromisoformat(fault["evictAt"]) - datetime.fromisoformat(fault["since"]) == timedelta(minutes=30)
