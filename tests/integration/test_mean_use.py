@@ -104,8 +104,8 @@ def test_top_suggests_a_share_only_for_a_busy_pod_with_one_gpu(fleet):
 
 
 def test_dcgm_exporters_profiling_metrics_are_means_and_its_utilization_is_not(node):
-    """The GPU is at 0 % or 100 % in each of the driver's samples, and at about 50 % over a second."""
-    plugin = serve(node, 1, "set --load 100 --burst-ms 200 --burst-period-ms 400", args=["--dcgm-metrics"])
+    """The mean is about 50 %. The period is no multiple of the polls', so some poll meets a pause or a burst."""
+    plugin = serve(node, 1, "set --load 100 --burst-ms 215 --burst-period-ms 430", args=["--dcgm-metrics"])
     eventually(lambda: 0.3 < plugin.metric("DCGM_FI_PROF_SM_ACTIVE") < 0.7, "GPM has two samples")
     eventually(lambda: 0.3 < plugin.metric("DCGM_FI_PROF_GR_ENGINE_ACTIVE") < 0.7 and
                not 20 < plugin.metric("DCGM_FI_DEV_GPU_UTIL") < 80, "the two differ", pause=0.03)
@@ -178,11 +178,14 @@ def test_a_timeout_of_gpm_counts_as_any_other_and_is_not_repeated(node):
     [SAMPLE], ["nvmlDeviceGetEncoderUtilization", "nvmlDeviceGetDecoderUtilization"],
     ["nvmlDeviceGetEnforcedPowerLimit", "nvmlDeviceGetMaxClockInfo"]], ids=["GPM", "video", "limits"])
 def test_a_query_that_times_out_from_the_start_is_not_repeated(node, functions):
-    faults = [f"function --function {name} {fault}" for name in functions for fault in ("--latency 2s", "--error unknown")]
+    faults = [f"function --function {name} {fault}" for name in functions
+              for fault in ("--latency 2s", "--error unknown")]
     serve(node, 1, "set --memory-used 400", *faults, config=quick())
     node.until_called(POLL, 25)
     node.wait_for(allocatable=1)
     assert [node.calls()[name] for name in functions] == [1] * len(functions)
+    if "nvmlDeviceGetEnforcedPowerLimit" not in functions:
+        node.until_called("nvmlDeviceGetEnforcedPowerLimit", 1)
 
 
 def test_a_mean_of_zero_does_not_hide_a_gpu_that_is_busy(node):
