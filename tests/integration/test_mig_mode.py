@@ -51,7 +51,7 @@ def test_why_names_the_mig_mode_as_the_cause(node, fleet):
     fleet.add_plugin("n1", **plugin.status())
     fleet.add_pod("default/waits", phase="Pending")
     said = " ".join(fleet.run("why", "default/waits").split())
-    assert "node n1 withholds its GPUs that are in MIG mode" in said and "MIG_STRATEGY" in said, said
+    assert "node n1 has GPUs in MIG mode" in said and "MIG_STRATEGY" in said, said
 
 
 def up_partitioned(node):

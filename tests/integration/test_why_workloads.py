@@ -94,9 +94,11 @@ def test_the_pod_that_tells_most_is_explained(fleet, kind):
     assert said.startswith(f"ml/{first}: it runs") and "api-" not in said
     assert (f"  {kind} web wants 2 pods, and has 2 ready\n  Pods of {kind} web, running: 2\n"
             f"  Pods of {kind} web, failed and replaced: 1\n") in said
-    web.count(ready=1)
+    web.count(existing=1, ready=1)
     assert web.why().startswith(f"ml/{web.pod_name(2)}: it has failed")
-    fleet.api.delete(f"/api/v1/namespaces/ml/pods/{web.pod_name(2)}")
+    web.count(ready=1)
+    if kind != "Deployment":
+        fleet.api.delete(f"/api/v1/namespaces/ml/pods/{web.pod_name(2)}")
     unready = web.add_pod(1, conditions=[{"type": "Ready", "status": "False"}])
     assert web.why().startswith(f"ml/{unready}: ")
     waiting = web.add_pod(4, "", phase="Pending", gpus=9)
@@ -153,6 +155,26 @@ def test_a_refusal_counts_only_while_pods_are_missing(fleet, kind):
     newer = web.add_pod(0, phase="Pending", created="09:00:01")
     said = web.why()
     assert said.startswith(f"ml/{newer}: ") and f'{kind} web lacks pods, and one was refused earlier: "{QUOTA}"' in said
+    assert "quotas and policies" in said
+
+
+def test_a_job_that_has_missed_its_deadline_names_its_refusal(fleet):
+    failed = {"type": "Failed", "status": "True", "reason": "DeadlineExceeded"}
+    fleet.api.put("/apis/batch/v1/namespaces/ml/jobs/web", status={"conditions": [failed]})
+    Workload(fleet, "Deployment").add_event("FailedCreate", QUOTA, kind="Job", name="web")
+    said = fleet.run("why", "job/web", "-nml")
+    assert "Job web has failed" in said and QUOTA in said and "cannot create" not in said
+
+
+def test_an_outdated_refusal_hides_none_of_another_owner(fleet):
+    web = Workload(fleet, "Deployment")
+    for revision, wanted in (HASH, 2), ("6666666666", 0):
+        fleet.api.put(f"/apis/apps/v1/namespaces/ml/replicasets/web-{revision}", spec={"replicas": wanted})
+        web.add_event("FailedCreate", QUOTA, kind="ReplicaSet", name=f"web-{revision}")
+    outdated = fleet.api.objects["/api/v1/namespaces/ml/events/web-6666666666.FailedCreate"]
+    outdated["lastTimestamp"] = "2026-01-01T09:04:00Z"
+    said = fleet.run("why", "ml/web", status=1)
+    assert HASH in said and QUOTA in said
 
 
 @each_kind

@@ -78,6 +78,10 @@ struct Workload {
   }
   bool is_updated() const { return Count(kind.updated_key) >= wanted(); }
   bool is_ready() const { return is_updated() && Count(kind.ready_key) >= wanted(); }
+  // Only a Deployment does not count its failed pods among its replicas.
+  bool has_replaced_failed_pods() const {
+    return kind != kJob && (is_ready() || (kind == kDeployment && Count("replicas") >= wanted()));
+  }
 };
 
 struct OwnedPod {
@@ -124,7 +128,7 @@ PodState StateOf(const Workload& workload, const doc::Value& pod) {
   const std::string phase = pod.At("status").TextAt("phase");
   if (phase == "Succeeded") return PodState::kSucceeded;
   // Such pods can remain for weeks.
-  if (phase == "Failed" && workload.kind != kJob && workload.is_ready()) return PodState::kReplaced;
+  if (phase == "Failed" && workload.has_replaced_failed_pods()) return PodState::kReplaced;
   if (ConditionOf(pod, "DisruptionTarget").TextAt("reason") == kube::kGpuEviction)
     return PodState::kGpuFault;
   if (HasGpuThatIs(pod, "Unhealthy"))
@@ -380,6 +384,10 @@ WorkloadAnswer ExplainWorkload(Cluster& cluster, const WorkloadKind& kind,
   const std::string status = StatusText(workload);
   const std::optional<std::string> refusal = RefusalOf(workload, facts);
   const bool wants_none = kind != kJob && workload.wanted() == 0;
+  // A quota can make a Job miss its deadline.
+  const bool has_never_run =
+      kube::ItemWith(object.At("status").At("conditions"), "reason", "DeadlineExceeded").is_map() &&
+      pods.empty() && !facts.has_created_since(facts.refusal);
   WorkloadAnswer result;
   if (object.At("spec").At("suspend").AsBool() == true && status.empty()) {
     result.answer = ExplainSuspendedJob(object);
@@ -397,10 +405,11 @@ WorkloadAnswer ExplainWorkload(Cluster& cluster, const WorkloadKind& kind,
   if (result.is_missing) {
     details.push_back((kind == kDeployment ? "Its status says: " : "An event says: ") +
                       Quoted(*refusal));
-  } else if (refusal || (!facts.refusal.is_null() && LacksPods(workload))) {
-    details.push_back(fmt::format("{} lacks pods, and one was refused earlier: {}",
-                                  workload.Title(),
-                                  Quoted(refusal.value_or(facts.refusal.TextAt("message")))));
+  } else if (refusal || (!facts.refusal.is_null() && (LacksPods(workload) || has_never_run))) {
+    const std::string message = refusal.value_or(facts.refusal.TextAt("message"));
+    details.push_back(
+        fmt::format("{} lacks pods, and one was refused earlier: {}. If that recurs, {}",
+                    workload.Title(), Quoted(message), StepForRefusal(message)));
   }
   if (!status.empty()) details.push_back(status);
   for (const auto& [state, names] : pods) {
