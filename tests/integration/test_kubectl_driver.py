@@ -132,7 +132,8 @@ def test_a_pod_on_a_gpu_in_mig_mode_is_told(fleet):
     ("transport/nvls.cc:1 NCCL WARN Cuda failure 999 'unknown error'", "reboot node n1"),
     ("NCCL: CUDA error 401", "reboot node n1"),
     ("ImportError: libtorch_cuda.so: undefined symbol: ncclCommRegister", "no-gke-files"),
-    ("cuInit: CUDA_ERROR_NOT_INITIALIZED\nImportError: undefined symbol: ncclCommRegister", "no-gke-files"),
+    *((f"cuInit: CUDA_ERROR_NOT_INITIALIZED\n{error}: undefined symbol: ncclCommRegister", "no-gke-files")
+      for error in ("ImportError", "OSError", "symbol lookup error")),
     ("NCCL INFO undefined symbol: ncclNetPlugin_v8\nCUDA error 802", "fabricmanager"),
     ("libtorch_cuda.so: undefined symbol: cudnnCreate", None),
     ("OpenEncodeSessionEx failed: unsupported device (2)", "driver branch"),

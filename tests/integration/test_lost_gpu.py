@@ -93,13 +93,13 @@ def test_the_others_are_withheld_if_the_hook_must_stay(node, strategy):
     assert new.way()["strategy"] == CDI
 
 
-def test_the_gpu_operator_is_not_told_to_use_auto(node):
+def test_the_gpu_operator_without_cdi_can_use_auto(node):
     up(node, mode("legacy"))
     ndp = Instance(node, "device-plugin", "--device-list-strategy=envvar", config=quick(),
                    env={"DEPLOYED_BY": "gpu-operator"}).serve(4)
     lose(node, ndp, offered=0)
-    assert [each["nextStep"] for each in ndp.plugin.conditions(reason="LegacyHookFails")] == [
-        "drain and reboot the node"]
+    (condition,) = ndp.plugin.conditions(reason="LegacyHookFails")
+    assert "DEVICE_LIST_STRATEGY=auto" in condition["nextStep"]
 
 
 @pytest.mark.parametrize(("files", "api"), [({TOOLKIT_CONFIG: "[damaged"}, "device-plugin"), (mode("legacy"), "dra")])

@@ -405,7 +405,8 @@ def test_the_gpu_operator_gets_its_own_value_for_cdi(node):
     up(node, "pcie-t4")
     plugin = node.start_plugin(config=config("envvar", memoryLimit="5Gi"), env={"DEPLOYED_BY": "gpu-operator"})
     (found,) = eventually(lambda: plugin.conditions(reason=REASON, blocks=True), "the shares are withheld")
-    assert "cdi.enabled=true" in found["nextStep"] and "-mounts" not in found["nextStep"]
+    assert "cdi.enabled=true" in found["nextStep"] and "=cdi-annotations" in found["nextStep"]
+    assert "cdi-mounts" not in found["nextStep"]
 
 
 @needs_root  # to create the nodes of MIG devices

@@ -175,6 +175,8 @@ def test_an_outdated_refusal_hides_none_of_another_owner(fleet):
     outdated["lastTimestamp"] = "2026-01-01T09:04:00Z"
     said = fleet.run("why", "ml/web", status=1)
     assert HASH in said and QUOTA in said
+    fleet.api.objects[f"/apis/apps/v1/namespaces/ml/replicasets/web-{HASH}"]["spec"]["replicas"] = 0
+    assert QUOTA not in fleet.run("why", "ml/web", status=1)
 
 
 @each_kind

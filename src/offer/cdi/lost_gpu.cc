@@ -84,7 +84,9 @@ std::vector<Condition> CheckLegacyHook(const resources::Inputs& in, const Delive
   }
   const config::Deployment deployment = in.settings.plugin.deployment;
   std::string step = "drain and reboot the node";
-  if (delivery.may_change || deployment != config::Deployment::kGpuOperator) {
+  // The GPU Operator refuses auto only if its CDI is enabled, and the strategy then names CDI.
+  if (delivery.may_change || deployment != config::Deployment::kGpuOperator ||
+      !delivery.uses_cdi()) {
     step += "; to use the other GPUs until then, ";
     step += delivery.may_change ? "use NVIDIA's container toolkit 1.18 or later in its mode auto"
                                 : HowToChooseAuto(deployment);

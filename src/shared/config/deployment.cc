@@ -69,8 +69,8 @@ std::string HowToSet(Deployment deployment, std::string_view variable, std::stri
 
 std::string HowToUseCdi(Deployment deployment) {
   return deployment == Deployment::kGpuOperator
-             ? "set cdi.enabled=true in the GPU Operator's values, and remove any "
-               "DEVICE_LIST_STRATEGY from their devicePlugin.env"
+             ? "set cdi.enabled=true in the GPU Operator's values and, if the strategy then has "
+               "envvar or volume-mounts, DEVICE_LIST_STRATEGY=cdi-annotations in devicePlugin.env"
              : "set deviceListStrategy to cdi-mounts";
 }
 
