@@ -74,6 +74,7 @@ def test_types_are_named_as_for_kubectl(fleet, kind, types):
 def test_a_pod_in_a_namespace_called_ds_comes_first_and_costs_no_more_requests(fleet):
     said = fleet.run("why", "ds/web", status=1)
     assert said.startswith("ds/web: there is no such pod") and "There is no DaemonSet default/web either" in said
+    assert "`kubectl get daemonsets -A`" in said
     fleet.api.put("/apis/apps/v1/namespaces/default/daemonsets/web")
     assert fleet.run("why", "ds/web").startswith("default/web: this DaemonSet has no pods")
     fleet.add_pod("ds/web", gpus=0)
@@ -156,6 +157,11 @@ def test_a_refusal_counts_only_while_pods_are_missing(fleet, kind):
     said = web.why()
     assert said.startswith(f"ml/{newer}: ") and f'{kind} web lacks pods, and one was refused earlier: "{QUOTA}"' in said
     assert "quotas and policies" in said
+
+
+def test_a_job_with_a_parallelism_of_zero(fleet):
+    fleet.api.put("/apis/batch/v1/namespaces/ml/jobs/web", spec={"parallelism": 0})
+    assert "its parallelism is 0" in fleet.run("why", "job/web", "-nml")
 
 
 def test_a_job_that_has_missed_its_deadline_names_its_refusal(fleet):

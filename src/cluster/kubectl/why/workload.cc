@@ -306,6 +306,10 @@ Answer ExplainAbsence(const Workload& workload, const WorkloadFacts& facts) {
     return {.text = fmt::format("the pods of this {} cannot be read", kind),
             .next_step = DescribeCommand(workload)};
   }
+  if (workload.object.At("spec").At("parallelism").AsInt() == 0) {
+    return {.text = "this Job starts no pods, because its parallelism is 0",
+            .next_step = "raise spec.parallelism: kubectl edit job " + PodName(workload.object)};
+  }
   // A DaemonSet's numbers are also 0 until its controller has seen it.
   if (workload.kind == kJob || workload.wanted() > 0 ||
       (workload.kind == kDaemonSet && workload.Count("observedGeneration") == 0)) {
@@ -392,8 +396,9 @@ WorkloadAnswer ExplainWorkload(Cluster& cluster, const WorkloadKind& kind,
   if (object.At("spec").At("suspend").AsBool() == true && status.empty()) {
     result.answer = ExplainSuspendedJob(object);
   } else if (refusal && !pods.contains(PodState::kGpuFault)) {
-    result.answer = {.text = workload.Title() + " cannot create its pods",
-                     .next_step = StepForRefusal(*refusal)};
+    result.answer = {
+        .text = workload.Title() + " cannot create its pods",
+        .next_step = StepForRefusal(*refusal) + ". Then wait for the controller to retry"};
     result.is_missing = true;
   } else if (pods.empty() || (wants_none && pods.begin()->first > PodState::kRunning)) {
     result.answer = ExplainAbsence(workload, facts);
