@@ -25,7 +25,7 @@ Deployment DeploymentIn(const doc::Value& settings);
 std::string HowToSet(Deployment deployment, std::string_view variable, std::string_view value);
 
 // From 26.7.3 on, the GPU Operator stops reconciling if CDI is enabled, and the strategy has
-// neither cdi-cri nor cdi-annotations. So no step names auto, cdi-mounts or driver-mounts there.
+// neither cdi-cri nor cdi-annotations. So this step names none of ndp's own strategies there.
 std::string HowToUseCdi(Deployment deployment);
 
 std::string HowToMakePrivileged(Deployment deployment);

@@ -156,7 +156,8 @@ std::string SelectorOf(const Workload& workload) {
   return terms.empty() && workload.kind == kJob ? "job-name=" + workload.name : Join(terms, ",");
 }
 
-// `pod` matches the selector. A workload that has no ReplicaSets adopts it if nobody controls it.
+// Whether a pod that matches the workload's selector belongs to the workload. Jobs, StatefulSets
+// and DaemonSets adopt such a pod if it has no controller.
 bool Owns(const Workload& workload, const doc::Value& pod) {
   if (workload.kind == kDeployment) return DeploymentOfPod(pod) == workload.name;
   const doc::Value& owner =
