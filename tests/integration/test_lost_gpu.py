@@ -102,6 +102,15 @@ def test_the_gpu_operator_without_cdi_can_use_auto(node):
     assert "DEVICE_LIST_STRATEGY=auto" in condition["nextStep"]
 
 
+def test_the_gpu_operator_with_cdi_is_not_told_to_use_auto(node):
+    up(node, mode("legacy"), WITHOUT_CDI)
+    ndp = Instance(node, "device-plugin", "--device-list-strategy=envvar,cdi-annotations", config=quick(),
+                   env={"DEPLOYED_BY": "gpu-operator"}).serve(4)
+    lose(node, ndp, offered=0)
+    (condition,) = ndp.plugin.conditions(reason="LegacyHookFails")
+    assert condition["nextStep"] == "drain and reboot the node"
+
+
 @pytest.mark.parametrize(("files", "api"), [({TOOLKIT_CONFIG: "[damaged"}, "device-plugin"), (mode("legacy"), "dra")])
 def test_nothing_is_withheld_in_doubt_or_from_claims(node, files, api):
     up(node, files)

@@ -162,6 +162,10 @@ def test_a_refusal_counts_only_while_pods_are_missing(fleet, kind):
 def test_a_job_with_a_parallelism_of_zero(fleet):
     fleet.api.put("/apis/batch/v1/namespaces/ml/jobs/web", spec={"parallelism": 0})
     assert "its parallelism is 0" in fleet.run("why", "job/web", "-nml")
+    failed = {"type": "Failed", "status": "True", "reason": "DeadlineExceeded"}
+    fleet.api.put("/apis/batch/v1/namespaces/ml/jobs/web", spec={"parallelism": 0}, status={"conditions": [failed]})
+    said = fleet.run("why", "job/web", "-nml")
+    assert "Job web has failed" in said and "parallelism" not in said
 
 
 def test_a_job_that_has_missed_its_deadline_names_its_refusal(fleet):

@@ -307,7 +307,8 @@ Answer ExplainAbsence(const Workload& workload, const WorkloadFacts& facts) {
     return {.text = fmt::format("the pods of this {} cannot be read", kind),
             .next_step = DescribeCommand(workload)};
   }
-  if (workload.object.At("spec").At("parallelism").AsInt() == 0) {
+  if (workload.object.At("spec").At("parallelism").AsInt() == 0 &&
+      OutcomeOfJob(workload.object).empty()) {
     return {.text = "this Job starts no pods, because its parallelism is 0",
             .next_step = "raise spec.parallelism: kubectl edit job " + PodName(workload.object)};
   }
