@@ -1,10 +1,13 @@
 """Confidential GPUs refuse all work until somebody has set them to ready."""
 
+import json
+
 import pytest
 
 from support.sim.dra import EVICT_ANY_AGE, Dra
-from support.sim.node import eventually, quick
+from support.sim.node import GPU, eventually, quick
 from support.sim.rebuilt import findings, settle
+from support.sim.service import Service
 
 MODE, READY = "nvmlSystemGetConfComputeSettings", "nvmlSystemGetConfComputeGpusReadyState"
 CONFIG = quick(watchdog="60s", grace="30s")
@@ -35,6 +38,47 @@ def test_with_warn_a_pod_can_get_the_gpu_that_it_attests(node):
     node.wait_for(allocatable=1)
     settle(node, plugin, {(0, "ConfidentialNotReady")}, 1)
     node.allocate(1)
+
+
+def reboot_into_the_service(node, gpus, grace, **config):
+    """The pod "old" has had a GPU before the reboot, after which no GPU is attested."""
+    node.up("dgx-h200", "--gpus", str(gpus))
+    node.sim("set --confidential on --confidential-ready 1")
+    node.start_kubelet()
+    plugin = node.start_plugin("--device-list-strategy=driver-mounts", config=CONFIG | config)
+    node.wait_for(allocatable=gpus * (2 if config else 1))
+    node.allocate(1, pod="old")
+    plugin.kill()
+    node.wait_for(endpoints=0)
+    node.sim("boot")
+    (node.dir / "service.yaml").write_text(json.dumps({"version": "v1"} | quick(watchdog="60s", grace=grace) | config))
+    return Service(node)
+
+
+@pytest.mark.parametrize(("gpus", "replicas"), [(1, 1), (8, 1), (2, 2)])
+def test_with_the_service_a_pod_survives_a_reboot_although_the_attestation_comes_later(node, gpus, replicas):
+    shared = {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2}]}}} if replicas > 1 else {}
+    service = reboot_into_the_service(node, gpus, "1h", **shared)
+    node.wait_for(capacity=gpus * replicas, allocatable=replicas)
+    assert node.ask("allocate", resource=GPU, count=1, pod="old")["ok"]
+    assert sorted(each["blocks"] for each in service.conditions(reason="ConfidentialNotReady")) == [
+        False, *[True] * (gpus - 1)]
+    assert "READY" not in service.until_notified("not set to ready")
+
+    node.do("release", pod="old", keep_checkpoint=True)
+    node.wait_for(allocatable=0)
+    node.sim("set --confidential-ready 1")
+    service.until_notified("READY=1")
+    node.wait_for(allocatable=gpus * replicas)
+
+
+def test_a_gpu_that_is_never_attested_after_a_reboot_becomes_unhealthy_beside_its_pod(node):
+    service = reboot_into_the_service(node, 1, "300ms")
+    service.until_notified("READY=1")
+    # Ten times the grace period is over long before these polls are.
+    node.until_called("nvmlDeviceGetTemperature", 50)
+    node.wait_for(capacity=1, allocatable=0)
+    assert service.conditions(reason="ConfidentialNotReady", blocks=True)
 
 
 @pytest.mark.parametrize("mode", ["--ok", "--missing", "--error not-supported", "--error unknown"])

@@ -88,6 +88,7 @@ Result<bool> HostService::TakeNode() {
 }
 
 Status HostService::Run(App& app) {
+  app.OnServiceStarted();
   NDP_TRY(const auto web, app.OpenWeb({.unix_path = paths_.web}));
   os::DirectoryWatcher& directories = app.directories();
   const auto follow_pod = [&] {
