@@ -1,6 +1,7 @@
 """Confidential GPUs refuse all work until somebody has set them to ready."""
 
 import json
+import select
 
 import pytest
 
@@ -40,30 +41,34 @@ def test_with_warn_a_pod_can_get_the_gpu_that_it_attests(node):
     node.allocate(1)
 
 
-def reboot_into_the_service(node, gpus, grace, **config):
+def reboot_with_a_pod(node, gpus, replicas, config):
     """The pod "old" has had a GPU before the reboot, after which no GPU is attested."""
     node.up("dgx-h200", "--gpus", str(gpus))
     node.sim("set --confidential on --confidential-ready 1")
     node.start_kubelet()
-    plugin = node.start_plugin("--device-list-strategy=driver-mounts", config=CONFIG | config)
-    node.wait_for(allocatable=gpus * (2 if config else 1))
+    plugin = node.start_plugin("--device-list-strategy=driver-mounts", config=config)
+    node.wait_for(allocatable=gpus * replicas)
     node.allocate(1, pod="old")
     plugin.kill()
     node.wait_for(endpoints=0)
     node.sim("boot")
-    (node.dir / "service.yaml").write_text(json.dumps({"version": "v1"} | quick(watchdog="60s", grace=grace) | config))
-    return Service(node)
 
 
 @pytest.mark.parametrize(("gpus", "replicas"), [(1, 1), (8, 1), (2, 2)])
 def test_with_the_service_a_pod_survives_a_reboot_although_the_attestation_comes_later(node, gpus, replicas):
-    shared = {"sharing": {"timeSlicing": {"resources": [{"name": GPU, "replicas": 2}]}}} if replicas > 1 else {}
-    service = reboot_into_the_service(node, gpus, "1h", **shared)
-    node.wait_for(capacity=gpus * replicas, allocatable=replicas)
+    config = {"version": "v1"} | quick(watchdog="60s", grace="1h")
+    if replicas > 1:
+        config["sharing"] = {"timeSlicing": {"resources": [{"name": GPU, "replicas": replicas}]}}
+    reboot_with_a_pod(node, gpus, replicas, config)
+    earlier = len(node.lists())
+    (node.dir / "service.yaml").write_text(json.dumps(config))
+    service = Service(node)
+    eventually(lambda: node.lists()[earlier:], "the first list")
     assert node.ask("allocate", resource=GPU, count=1, pod="old")["ok"]
-    assert sorted(each["blocks"] for each in service.conditions(reason="ConfidentialNotReady")) == [
-        False, *[True] * (gpus - 1)]
-    assert "READY" not in service.until_notified("not set to ready")
+    settle(node, service, {(gpu, "ConfidentialNotReady") for gpu in range(gpus)}, gpus)
+    assert {each["healthy"] for each in node.lists()[earlier:]} == {replicas}
+    while select.select([service.systemd], [], [], 0)[0]:
+        assert b"READY" not in service.systemd.recv(4096)
 
     node.do("release", pod="old", keep_checkpoint=True)
     node.wait_for(allocatable=0)
@@ -72,13 +77,11 @@ def test_with_the_service_a_pod_survives_a_reboot_although_the_attestation_comes
     node.wait_for(allocatable=gpus * replicas)
 
 
-def test_a_gpu_that_is_never_attested_after_a_reboot_becomes_unhealthy_beside_its_pod(node):
-    service = reboot_into_the_service(node, 1, "300ms")
-    service.until_notified("READY=1")
-    # Ten times the grace period is over long before these polls are.
-    node.until_called("nvmlDeviceGetTemperature", 50)
+def test_without_the_service_a_pod_does_not_keep_its_gpu_healthy(node):
+    reboot_with_a_pod(node, 1, 1, CONFIG)
+    plugin = node.start_plugin("--device-list-strategy=driver-mounts", config=CONFIG)
+    settle(node, plugin, {(0, "ConfidentialNotReady")}, 1)
     node.wait_for(capacity=1, allocatable=0)
-    assert service.conditions(reason="ConfidentialNotReady", blocks=True)
 
 
 @pytest.mark.parametrize("mode", ["--ok", "--missing", "--error not-supported", "--error unknown"])

@@ -50,6 +50,8 @@ class Apis {
   void RestoreLists(bool is_newest) { device_plugin_.RestoreLists(is_newest); }
   // All pods on the node, with either API. See PodDevicesReader.
   std::optional<std::size_t> pod_count() const { return device_plugin_.pod_count(); }
+  // See DevicePlugin.
+  bool MayAdmitOldPods() const { return device_plugin_.MayAdmitOldPods(); }
   // Whether any resource is offered now.
   bool offers() const { return device_plugin_.offers() || dra_.offers(); }
   // Whether the node has chosen Dynamic Resource Allocation.

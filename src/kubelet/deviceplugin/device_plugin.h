@@ -53,6 +53,8 @@ class DevicePlugin {
   void RestoreLists(bool is_newest);
   // See PodDevicesReader.
   std::optional<std::size_t> pod_count() const { return pod_devices_.pod_count(); }
+  // Whether a kubelet that has started may still have to admit the pods that it had before.
+  bool MayAdmitOldPods() const;
   bool offers() const { return !servers_.empty(); }
   // Some seconds after the kubelet has got them as Unhealthy: it may be admitting a pod.
   std::optional<MonoTime> WithheldFrom(const std::set<std::string>& uuids, MonoTime blocked) const;
