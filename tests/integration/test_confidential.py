@@ -5,8 +5,9 @@ import select
 
 import pytest
 
+from support.histories.clock import Clock, build_library
 from support.sim.dra import EVICT_ANY_AGE, Dra
-from support.sim.node import GPU, eventually, quick
+from support.sim.node import BIN, GPU, eventually, quick
 from support.sim.rebuilt import findings, settle
 from support.sim.service import Service
 
@@ -75,6 +76,34 @@ def test_with_the_service_a_pod_survives_a_reboot_although_the_attestation_comes
     node.sim("set --confidential-ready 1")
     service.until_notified("READY=1")
     node.wait_for(allocatable=gpus * replicas)
+
+
+@pytest.mark.skipif(b"__asan_init" in (BIN / "ndp").read_bytes(), reason="the preloaded clock crashes AddressSanitizer")
+def test_a_gpu_that_is_never_attested_is_blocked_ten_minutes_after_the_registration(node):
+    reboot_with_a_pod(node, 1, 1, CONFIG)
+    (node.dir / "service.yaml").write_text(json.dumps({"version": "v1"} | quick(watchdog="1h")))
+    clock = Clock(node.dir, build_library(node.dir), skips=True)
+    service = Service(node, env=clock.env)
+    node.wait_for(endpoints=1, allocatable=1)
+    settle(node, service, {(0, "ConfidentialNotReady")}, 1)
+    clock.wait(400)
+    settle(node, service, {(0, "ConfidentialNotReady")}, 1)
+    assert service.conditions(reason="ConfidentialNotReady", blocks=False)
+    clock.wait(201)
+    node.wait_for(capacity=1, allocatable=0)
+    assert service.conditions(reason="ConfidentialNotReady", blocks=True)
+
+
+@pytest.mark.parametrize(("gpus", "is_service"), [(1, True), (8, True), (1, False)])
+def test_the_wait_for_the_attestation_does_not_hide_an_outdated_answer(node, gpus, is_service):
+    reboot_with_a_pod(node, gpus, 1, CONFIG)
+    node.sim("driver upgrade --version 595.45.04")
+    earlier = len(node.lists())
+    plugin = Service(node) if is_service else node.start_plugin("--device-list-strategy=driver-mounts", config=CONFIG)
+    eventually(lambda: node.lists()[earlier:], "the first list")
+    assert not node.ask("allocate", resource=GPU, count=1, pod="old")["ok"]
+    eventually(lambda: plugin.conditions("now has 595.45.04", reason="OutdatedAllocation"), "the pod is named")
+    assert not any(each["healthy"] for each in node.lists()[earlier:])
 
 
 def test_without_the_service_a_pod_does_not_keep_its_gpu_healthy(node):

@@ -8,7 +8,7 @@ from support.sim.node import LIMIT_S, Node, Plugin
 class Service(Plugin):
     subcommand = "service"
 
-    def __init__(self, node: Node, *args: str) -> None:
+    def __init__(self, node: Node, *args: str, env: dict[str, str] | None = None) -> None:
         name = f"service{len(list(node.dir.glob('service*.log')))}"
         path = str(node.dir / f"{name}.notify")
         self.systemd = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -17,7 +17,8 @@ class Service(Plugin):
         config = node.dir / "service.yaml"
         if not config.exists():
             config.write_text("version: v1\n")
-        super().__init__(node, list(args), {"NOTIFY_SOCKET": path, "CONFIG_FILE": str(config)}, name, True, None)
+        variables = {"NOTIFY_SOCKET": path, "CONFIG_FILE": str(config)} | (env or {})
+        super().__init__(node, list(args), variables, name, True, None)
         node.plugins.append(self)
 
     def until_notified(self, words: str) -> str:
