@@ -89,6 +89,14 @@ def test_the_parts_of_the_workflow_add_up_to_the_release_tests(clone):
     assert "expected any of: dra " in run(clone, ".ci/release gest", status=2)
 
 
+def test_the_part_soak_builds_the_model_that_it_runs(clone):
+    stand_in(clone, "bin/make", "tools/linked-libraries.sh", ".ci/count.py")
+    (clone / "bin/make").write_text('#!/bin/sh\nexec /usr/bin/make --dry-run -o build/release/build.ninja "$@"\n')
+    said = run(clone, ".ci/release soak")
+    assert "build/release/bin/model_test" in said
+    assert re.search(r"^cmake --build --preset release .*\bmodel_test\b", said, re.MULTILINE)
+
+
 def test_the_workflow_has_the_targets_and_packages_of_ci_run(clone):
     def targets(commands):
         return {word for command in commands for word in re.sub(r"-o \S+|-k\b|\S+=\S*", "", command).split()}
