@@ -7,7 +7,7 @@ source "$(dirname "$0")/../arguments.sh"
 cd "$(dirname "$0")/../.."
 export NDP_BIN_DIR="${NDP_BIN_DIR:-$PWD/build/release/bin}"
 tests/setup-venv.sh
-pytest=(build/venv/bin/python -m pytest -q -s)
+pytest=(build/venv/bin/python -m pytest -q)
 # It asserts a time, so it does not run beside the rounds. Arguments choose among the other tests.
 if [ $# -eq 0 ]; then NDP_STOP_WITHIN_S=2 "${pytest[@]}" tests/integration/test_stopping.py; fi
 # The random rounds mostly wait, so more of them run at once than there are processors.
