@@ -6,8 +6,10 @@
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstddef>
+#include <cstring>
 #include <fstream>
 #include <sstream>
 
@@ -430,11 +432,30 @@ Result<std::string> NvmlLibrary(std::string_view hidden) {
   return image;
 }
 
+// The section with the names that dlsym reads, in one of the simulator's own libraries.
+Elf64_Shdr SymbolNames(const std::string& image) {
+  Elf64_Ehdr header{};
+  std::memcpy(&header, image.data(), std::min(sizeof header, image.size()));
+  const auto section = [&](std::size_t index) {
+    Elf64_Shdr found{};
+    const std::size_t at = header.e_shoff + index * sizeof found;
+    if (at + sizeof found <= image.size()) std::memcpy(&found, &image[at], sizeof found);
+    return found;
+  };
+  for (std::size_t index = 0; index < header.e_shnum; ++index) {
+    if (section(index).sh_type == SHT_DYNSYM) return section(section(index).sh_link);
+  }
+  return {};
+}
+
 // `kept` has a space before and after each name.
 Result<std::string> ReplayLibrary(std::string_view kept) {
   NDP_TRY(std::string image, OwnFile("libnvml-replay.so"));
   constexpr std::string_view kStart("\0nvml", 5);
-  for (auto at = image.find(kStart); at != std::string::npos; at = image.find(kStart, at + 1)) {
+  // Elsewhere in the file, a compiler can keep a part of a name for a comparison.
+  const Elf64_Shdr names = SymbolNames(image);
+  for (auto at = image.find(kStart, names.sh_offset); at < names.sh_offset + names.sh_size;
+       at = image.find(kStart, at + 1)) {
     if (!kept.contains(fmt::format(" {} ", &image[at + 1]))) image[at + 1] = '-';
   }
   return image;
