@@ -69,7 +69,8 @@ def test_the_use_is_shown_with_its_pods_and_without_driver_calls(node, fleet):
 
 def test_polls_follow_the_use_and_write_nothing(node):
     def use():
-        return plugin.status()["gpus"][0]["use"]
+        """Without the activity, which appears after a second."""
+        return {key: value for key, value in plugin.status()["gpus"][0]["use"].items() if "Activity" not in key}
 
     def files():
         return {path: path.stat().st_mtime_ns for path in [node.root / "node.json", *node.kubelet_dir.glob(".ndp-*")]
