@@ -190,6 +190,7 @@ def test_a_reboot_that_does_not_bring_the_driver_keeps_false(agent, node):
     until(agent, "False DriverUnavailable", "Unknown DriverUnavailable")
 
 
+@pytest.mark.long
 def test_a_node_at_rest_writes_nothing(agent, node):
     def written():
         files = {file.name: (file.stat().st_ino, file.stat().st_mtime_ns) for file in agent.link.parent.glob("*.json")}
@@ -201,8 +202,8 @@ def test_a_node_at_rest_writes_nothing(agent, node):
     agent.api.put(NODE, labels={CONFIG: "a"})
     agent.until_linked("a")
     eventually(agent.published, "the labels are published")
+    eventually(lambda: '"pods"' in (agent.link.parent / "plugin.json").read_text(), "the pods are counted")
     before = written()
-    assert "plugin.json" in before[0]
     for beat in range(10):
         agent.api.put(NODE, labels={CONFIG: "a", "beat": str(beat)})
         node.until_called("nvmlDeviceGetTemperature", 24)

@@ -3,6 +3,7 @@
 import json
 import pathlib
 import re
+import signal
 import time
 
 import pytest
@@ -164,8 +165,10 @@ def test_a_timeout_of_gpm_counts_as_any_other_and_is_not_repeated(node):
 
     plugin = serve(node, 2, config=quick())
     until_use(plugin, smActivityPercent=0)
+    plugin.signal(signal.SIGSTOP)  # a slow call that succeeds would excuse the slow failure
     node.sim(f"function --gpu 0 --function {SAMPLE} --latency 3s")
     node.sim(f"function --gpu 0 --function {SAMPLE} --error unknown")
+    plugin.signal(signal.SIGCONT)
     eventually(lambda: re.search(rf"a driver call has timed out.*{SAMPLE}", plugin.log()), "the gate closes")
     eventually(lambda: withheld() and "smActivityPercent" not in use(plugin) and not node.unhealthy(),
                "the GPU was withheld, and works without GPM", pause=0.1)
