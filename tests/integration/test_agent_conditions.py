@@ -204,6 +204,7 @@ def test_a_node_at_rest_writes_nothing(agent, node):
     eventually(agent.published, "the labels are published")
     eventually(lambda: '"pods"' in (agent.link.parent / "plugin.json").read_text(), "the pods are counted")
     before = written()
+    assert "plugin.json" in before[0]
     for beat in range(10):
         agent.api.put(NODE, labels={CONFIG: "a", "beat": str(beat)})
         node.until_called("nvmlDeviceGetTemperature", 24)
