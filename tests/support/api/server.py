@@ -139,10 +139,10 @@ class FakeApi:
             return False
         selector = query.get("fieldSelector", "")
         name = selector.partition("metadata.name=")[2]
-        node = selector.partition("spec.nodeName=")[2]
+        _, by_node, node = selector.partition("spec.nodeName=")
         on_node = self.objects.get(path, {}).get("spec", {}).get("nodeName", node)
         return (f"/{kind}/" in path and "/proxy/" not in path and path.endswith(f"/{name}" if name else "")
-                and (not node or on_node == node))
+                and (not by_node or on_node == node))
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
