@@ -106,6 +106,22 @@ def test_the_wait_for_the_attestation_does_not_hide_an_outdated_answer(node, gpu
     assert not any(each["healthy"] for each in node.lists()[earlier:])
 
 
+@pytest.mark.parametrize(("gpus", "is_service"), [(1, False), (8, True)])
+def test_a_pod_is_not_outdated_while_its_unattested_gpu_needs_a_repair(node, gpus, is_service):
+    reboot_with_a_pod(node, gpus, 1, CONFIG)
+    node.remove_device("/dev/nvidia-uvm")
+    plugin = Service(node) if is_service else node.start_plugin("--device-list-strategy=driver-mounts", config=CONFIG)
+    node.wait_for(endpoints=1, capacity=gpus, allocatable=0)
+    eventually(lambda: plugin.conditions(reason="ConfidentialNotReady"), "the GPUs have been polled")
+    node.until_called(READY, 3)
+    assert plugin.conditions(reason="UvmNodeMissing", blocks=True)
+    assert not plugin.conditions(reason="OutdatedAllocation")
+    node.add_device("/dev/nvidia-uvm", 508, 0)
+    node.sim("set --confidential-ready 1")
+    node.wait_for(allocatable=gpus)
+    assert node.ask("allocate", resource=GPU, count=1, pod="old")["ok"]
+
+
 def test_without_the_service_a_pod_does_not_keep_its_gpu_healthy(node):
     reboot_with_a_pod(node, 1, 1, CONFIG)
     plugin = node.start_plugin("--device-list-strategy=driver-mounts", config=CONFIG)
