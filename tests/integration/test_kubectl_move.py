@@ -176,6 +176,18 @@ def test_a_dry_run_names_obstacles_losses_and_pods(fleet):
     assert not fleet.patches
 
 
+def test_it_waits_only_for_pods_that_are_nominated_for_its_node(fleet):
+    fleet.add("n1")
+    fleet.add("n2")
+    fleet.add_pod("ml/urgent", phase="Pending", nominatedNodeName="n1")
+    assert fleet.run("move", "n2", "--to", "dra").endswith("n2: uses DRA\n")
+    with fleet.start("n1", "--to", "dra") as process:
+        until_said(process, "for pods that are about to start: ml/urgent")
+        assert fleet.state("n1")[:2] == (None, False)
+        fleet.api.delete("/api/v1/namespaces/ml/pods/urgent")
+        assert process.stdout.read().endswith("n1: uses DRA\n")
+
+
 def test_it_stops_at_the_first_failure(fleet):
     for name in "n1", "n2", "n3":
         fleet.add(name, obstacles=["no CDI"] * (name == "n2"))
