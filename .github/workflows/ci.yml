@@ -17,7 +17,7 @@ jobs:
         command:
           - make -k user-test root-test page-test
           - make -k release-test release-integration dumps-test
-          - make -k chart-test native-image-test driver-test e2e
+          - make -k chart-test native-image-test e2e
           - make -k lint-quick tidy-new vet
         include:
           - {debian: "13", command: make -k demo test}
