@@ -51,7 +51,7 @@ def pytest_configure(config):
     config.addinivalue_line("markers", "long: ten seconds or more, nearly all of it waiting")
     config.addinivalue_line("markers", "last_release: needs the programs in NDP_LAST_RELEASE")
     config.addinivalue_line("markers", "ci_main: a cluster test that .ci/run runs, of the main job or an upgrade")
-    config.addinivalue_line("markers", "ci_feature: a cluster test of one path through a feature, which .ci/release runs")
+    config.addinivalue_line("markers", "ci_feature: a cluster test that .ci/release runs, of one path of a feature")
 
 
 def pytest_runtest_setup(item):
